@@ -5,11 +5,13 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
+
+	"github.com/valyala/fastjson"
 
 	"tidewater/schema/language"
 )
@@ -30,26 +32,93 @@ func (s *Schema) identify() {
 	s.identity, s.guid, s.GUID = sha256.Sum256(b), s.newGUID(), ""
 }
 
-// sortKeys returns JSON with sorted keys, as Karapace writes it. A text that is not JSON is
-// returned unchanged. So is one above textBytesMax, because decoding takes 50 times its length.
+// sortKeys returns JSON with sorted keys, and with one spelling for each string. Karapace sorts the
+// keys of what it stores. A text that is not JSON is returned unchanged. So is one that is nested
+// over fastjson.MaxDepth, or is above textBytesMax, because its tree takes 50 times its length.
 //
 // So is a text that repeats a key. Sorting drops the first value, which some readers use. The text
 // would then share its id with another user's schema that lacks this value.
+//
+// All requests wait for a load, which calls this for each schema. With encoding/json, that took up
+// to six times as long.
 func sortKeys(text string) string {
 	if len(text) > textBytesMax {
 		return text
 	}
-	d := json.NewDecoder(strings.NewReader(text))
-	d.UseNumber()
-	var value any
-	if err := d.Decode(&value); err != nil {
+	parser := parsers.Get()
+	defer parsers.Put(parser)
+	value, err := parser.Parse(text)
+	if err != nil || !json.Valid([]byte(text)) { // the parser accepts more than JSON
 		return text
 	}
-	sorted, err := json.Marshal(value)
-	if err != nil || countValues(sorted) != countValues([]byte(text)) { // a repeated key is gone
+	w := sortedWriter{out: make([]byte, 0, len(text))}
+	if w.value(value); w.repeated {
 		return text
 	}
-	return string(sorted)
+	return string(w.out)
+}
+
+var parsers fastjson.ParserPool
+
+// sortedWriter builds the result of sortKeys.
+type sortedWriter struct {
+	out      []byte
+	members  []member // of the objects that are being written, the innermost last
+	repeated bool     // an object has a key twice
+}
+
+type member struct {
+	key   []byte
+	value *fastjson.Value
+}
+
+func (w *sortedWriter) value(v *fastjson.Value) {
+	switch v.Type() {
+	case fastjson.TypeObject:
+		w.object(v.GetObject())
+	case fastjson.TypeArray:
+		w.out = append(w.out, '[')
+		for i, item := range v.GetArray() {
+			if i > 0 {
+				w.out = append(w.out, ',')
+			}
+			w.value(item)
+		}
+		w.out = append(w.out, ']')
+	case fastjson.TypeString:
+		w.quote(v.GetStringBytes())
+	default:
+		w.out = v.MarshalTo(w.out)
+	}
+}
+
+func (w *sortedWriter) object(o *fastjson.Object) {
+	outer := len(w.members)
+	o.Visit(func(key []byte, v *fastjson.Value) { w.members = append(w.members, member{key, v}) })
+	members := w.members[outer:]
+	slices.SortFunc(members, func(a, b member) int { return bytes.Compare(a.key, b.key) })
+	w.out = append(w.out, '{')
+	for i, m := range members {
+		if i > 0 {
+			w.out, w.repeated = append(w.out, ','), w.repeated || bytes.Equal(m.key, members[i-1].key)
+		}
+		w.quote(m.key)
+		w.out = append(w.out, ':')
+		w.value(m.value)
+	}
+	w.out, w.members = append(w.out, '}'), w.members[:outer]
+}
+
+func (w *sortedWriter) quote(text []byte) {
+	w.out = append(w.out, '"')
+	for _, c := range text {
+		if c < ' ' || c == '"' || c == '\\' {
+			w.out = hex.AppendEncode(append(w.out, `\u00`...), []byte{c})
+		} else {
+			w.out = append(w.out, c)
+		}
+	}
+	w.out = append(w.out, '"')
 }
 
 // sameIdentity reports whether two schemas would get the same id. Neither needs to be identified.

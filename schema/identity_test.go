@@ -2,8 +2,10 @@ package schema
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -87,5 +89,40 @@ func TestTinyRulesUseMoreOfTheQuotaThanTheirBytes(t *testing.T) {
 	}
 	if _, err := r.Register(ctx, "b", &Registration{Schema: Schema{Text: one}}, false); err == nil || !strings.Contains(err.Error(), "try again in") {
 		t.Errorf("the next registration: %v", err)
+	}
+}
+
+// encoding/json decides which texts have the same value.
+func TestSortKeysKeepsTheValue(t *testing.T) {
+	texts := []string{
+		`{"a":1,"b":[{"d":null,"c":true}]}`, ` { "b" : [ {"c":true, "d":null} ], "\u0061":1 }`, `{"a":1.0,"b":[{"d":null,"c":true}]}`,
+		`"<\n\u00e9\ud83d\ude00"`, `"\u003c\u000aé😀"`, `"<\\né😀"`, `["a\",\"b"]`, `["a","b"]`, `["b","a"]`, `{"a":{"b":1},"c":2}`, `{"a":{"b":1,"c":2}}`,
+	}
+	value := func(text string) (v any) {
+		d := json.NewDecoder(strings.NewReader(text))
+		if d.UseNumber(); d.Decode(&v) != nil {
+			t.Errorf("%s is no JSON", text)
+		}
+		return v
+	}
+	for _, a := range texts {
+		for _, b := range texts {
+			if same := reflect.DeepEqual(value(a), value(sortKeys(b))); same != (sortKeys(a) == sortKeys(b)) {
+				t.Errorf("%s and %s: the values are equal: %t", a, b, same)
+			}
+		}
+	}
+	for _, text := range []string{`{"b":1, "a":{"x":1,"\u0078":2}}`, `{"b":1, "a":NaN}`, `{"b":1, "a":2} x`, `syntax = "proto3";`} {
+		if got := sortKeys(text); got != text {
+			t.Errorf("%s became %s", text, got)
+		}
+	}
+}
+
+// A load sorts each schema while all requests wait.
+func TestSortKeysAllocatesNothingForEachValue(t *testing.T) {
+	text := "[" + strings.Repeat(`{"b":{},"a":[0]},`, 5000) + "0]"
+	if n := testing.AllocsPerRun(20, func() { sortKeys(text) }); n > 20_000 { // the race detector empties pools at random
+		t.Errorf("%v allocations", n)
 	}
 }
