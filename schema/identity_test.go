@@ -80,6 +80,13 @@ func TestTinyRulesCountMoreThanTheirBytes(t *testing.T) {
 	}
 }
 
+func TestTinyValuesOfASchemaCountMoreThanTheirBytes(t *testing.T) {
+	s := Schema{Text: `{"type":"int","x":[` + strings.Repeat("0,", 1000) + "0]}"}
+	if s.size() < 5*int64(len(s.Text)) {
+		t.Errorf("a schema of %d bytes counts %d", len(s.Text), s.size())
+	}
+}
+
 func TestTinyRulesUseMoreOfTheQuotaThanTheirBytes(t *testing.T) {
 	r := newWorld(t).api
 	r.quota.bytes = 3 * int64(len(slowRules))

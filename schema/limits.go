@@ -49,13 +49,13 @@ func checkNeeded(text string, sources []language.Source) error {
 
 // weight is what JSON counts in the limits on stored and written bytes. These also bound the time
 // of a load, and a tiny value takes as long to decode as valueBytes of a text.
-func weight(text []byte) int {
+func weight[T ~string | ~[]byte](text T) int {
 	const valueBytes = 12
 	return len(text) + valueBytes*countValues(text)
 }
 
 // countValues returns about how many values the arrays and objects of valid JSON have.
-func countValues(text []byte) (n int) {
+func countValues[T ~string | ~[]byte](text T) (n int) {
 	inString := false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {

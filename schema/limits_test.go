@@ -58,7 +58,7 @@ func TestFullRegistryAllowsDeletions(t *testing.T) {
 	w.ask("POST /subjects/t/versions "+given(two, ""), `422 {"error_code":42205,…`)
 	w.ask("DELETE /subjects/s/versions/1", `200 1`)
 	w.ask("DELETE /subjects/s?permanent=true", `200 [1]`)
-	w.api.state.bytesMax = 5 * entryBytes // room for one schema, with its subject
+	w.api.state.bytesMax = 6 * entryBytes // room for one schema, with its subject
 	w.ask("POST /subjects/t/versions "+given(two, ""), `200 {"id":2}`)
 }
 

@@ -79,7 +79,7 @@ type Schema struct {
 
 // size returns about how much memory the schema takes, or more if it is slow to load.
 func (s *Schema) size() int64 {
-	n := len(s.Language) + len(s.Text) + weight(s.Metadata) + weight(s.Rules)
+	n := len(s.Language) + weight(s.Text) + weight(s.Metadata) + weight(s.Rules)
 	for _, r := range s.References {
 		n += len(r.Name) + len(r.Subject) + referenceBytes
 	}
