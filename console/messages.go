@@ -28,7 +28,7 @@ func (c *Console) messageRoutes() {
 	c.handle("GET /topics/{name}/messages", messagesPage)
 	c.handleLong("GET /topics/{name}/messages/download", downloadMessages)
 	c.handle("GET /topics/{name}/messages/new", producePage)
-	c.handle("POST /topics/{name}/messages/new", produceMessage)
+	c.handle("POST /topics/{name}/messages/new", listing(produceMessage))
 	c.handle("GET /topics/{name}/messages/{partition}/{offset}", messagePage)
 	c.handle("GET /topics/{name}/messages/{partition}/{offset}/{part}", downloadMessagePart)
 }

@@ -94,7 +94,9 @@ func decode(r *http.Request, into any) error {
 		if err := part.checkRoom(counted); err != nil {
 			return err
 		}
-		err = json.Unmarshal(body, into)
+		if late := part.decodeInTurn(r.Context(), func() { err = json.Unmarshal(body, into) }); late != nil {
+			return late
+		}
 		httpserver.Decoded(r, into)
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -132,7 +133,13 @@ func (p contentPolicy) shown(m table.Metadata) iceberg.Properties {
 
 // encode returns a table's metadata for a client. replaced has other values for some fields; nil
 // removes a field.
-func (p contentPolicy) encode(e *entry, replaced map[string]any) (raw json.RawMessage, err error) {
+func (p contentPolicy) encode(ctx context.Context, e *entry, replaced map[string]any) (raw json.RawMessage, err error) {
+	// A commit has had its effect by now, so the wait cannot fail.
+	_ = reservationOf(ctx).decodeInTurn(context.WithoutCancel(ctx), func() { raw, err = p.marshal(e, replaced) })
+	return raw, err
+}
+
+func (p contentPolicy) marshal(e *entry, replaced map[string]any) (raw json.RawMessage, err error) {
 	if raw = e.raw; raw == nil { // a staged table has no file yet
 		raw, err = json.Marshal(e.metadata)
 	}

@@ -302,7 +302,7 @@ func (s *Server) postCommit(r *http.Request) (int, any, error) {
 	if err != nil {
 		return 0, nil, fmt.Errorf("commit table %s: %w", identOf(r), err)
 	}
-	raw, err := s.contentPolicy.encode(e, nil)
+	raw, err := s.contentPolicy.encode(r.Context(), e, nil)
 	return http.StatusOK, map[string]any{"metadata-location": e.record.Metadata, "metadata": raw}, err
 }
 

@@ -39,7 +39,7 @@ type loadedJSON struct {
 // loadedAnswer builds the answer for the table e, with the access that the client has requested.
 // For replaced, see contentPolicy.encode.
 func (s *Server) loadedAnswer(r *http.Request, ident catalog.Ident, e *entry, replaced map[string]any) (*loadedJSON, error) {
-	raw, err := s.contentPolicy.encode(e, replaced)
+	raw, err := s.contentPolicy.encode(r.Context(), e, replaced)
 	if err != nil {
 		return nil, err
 	}

@@ -347,9 +347,9 @@ func (p *reservation) await(turns *fair.Capped) (*fair.Reservation, error) {
 	return nil, fmt.Errorf("%w: other requests of this user are still running; send fewer at a time", ErrTooManyRequests)
 }
 
-// decodeInTurn runs the decoding of a metadata file, or a step of a commit, for each user one at a
-// time on each processor. The store can answer hundreds of loads at once, and a step can copy a
-// large schema.
+// decodeInTurn runs a step that decodes, changes or encodes metadata, for each user one at a time
+// on each processor. Go shares CPU time among goroutines, so a user with 16 running steps would
+// leave little to others.
 func (p *reservation) decodeInTurn(ctx context.Context, run func()) error {
 	if err := ctx.Err(); err != nil {
 		return err

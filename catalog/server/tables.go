@@ -355,7 +355,14 @@ func (s *Server) newMetadata(ctx context.Context, request catalog.CreateRequest)
 	if _, err := s.cfg.key(location); err != nil {
 		return nil, err
 	}
-	m, err := table.NewMetadataWithUUID(request.Schema, spec, order, location, request.Properties, id)
+	var m table.Metadata
+	var err error
+	build := func() {
+		m, err = table.NewMetadataWithUUID(request.Schema, spec, order, location, request.Properties, id)
+	}
+	if late := reservationOf(ctx).decodeInTurn(ctx, build); late != nil {
+		return nil, late
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, tablefile.BriefError(err))
 	}
