@@ -73,6 +73,10 @@ func tokenize(text string) (tokens []token) {
 	for at := 0; at < len(text); {
 		match := tokenPattern.FindStringSubmatch(text[at:]) // every character is a token
 		t := token{span{at, at + len(match[0])}, tokenKind(1 + slices.Index(match[1:], match[0])), match[0], strings.ToLower(match[0])}
+		// Each further start of a comment would search the whole rest again.
+		if t.kind != spaceToken && strings.HasPrefix(text[at:], "/*") {
+			t.reject("End this comment with */.")
+		}
 		if at = t.to; t.kind != spaceToken {
 			tokens = append(tokens, t)
 		} else if t.text[0] == '/' && strings.Contains(t.text[2:], "/*") {
