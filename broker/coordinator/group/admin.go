@@ -188,8 +188,7 @@ func (c *core) forgetTopics(now time.Time, names map[string]bool) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(c.groups)) {
 		g := c.groups[id]
-		gone := slices.DeleteFunc(g.places(), func(p topicPartition) bool { return !names[p.topic] })
-		c.tombstone(g, now, gone, func(time.Time, int16) {}) // the rest expires later
+		c.tombstone(g, now, g.placesIn(names), func(time.Time, int16) {}) // the rest expires later
 	}
 }
 

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -95,16 +94,26 @@ func (c *core) remove(g *group) {
 func (g *group) enter(s state, now time.Time) { g.state, g.since = s, now }
 
 // places lists where the group has offsets, or will have: sorted.
-func (g *group) places() []topicPartition {
-	all := slices.Collect(maps.Keys(g.offsets))
+func (g *group) places() []topicPartition { return g.placesIn(nil) }
+
+// placesIn is places for some topics, or for all if topics is nil.
+func (g *group) placesIn(topics map[string]bool) (all []topicPartition) {
+	add := func(p topicPartition) {
+		if topics == nil || topics[p.topic] {
+			all = append(all, p)
+		}
+	}
+	for p := range g.offsets {
+		add(p)
+	}
 	for p := range g.committing {
 		if _, have := g.offsets[p]; !have {
-			all = append(all, p)
+			add(p)
 		}
 	}
 	for p := range g.unstable {
 		if _, have := g.offsets[p]; !have && g.committing[p] == 0 {
-			all = append(all, p)
+			add(p)
 		}
 	}
 	slices.SortFunc(all, topicPartition.compare)
