@@ -83,6 +83,10 @@ func (e *engineTable) setColumns(fields ...ice.NestedField) {
 func (e *engineTable) write(fields []ice.NestedField, rows string, ids ...int) *ice.DataFileBuilder {
 	sc, err := icetable.SchemaToArrowSchema(ice.NewSchema(0, fields...), nil, true, false)
 	e.must(err)
+	return e.writeArrow(sc, rows, ids...)
+}
+
+func (e *engineTable) writeArrow(sc *arrow.Schema, rows string, ids ...int) *ice.DataFileBuilder {
 	batch, _, err := array.RecordFromJSON(memory.DefaultAllocator, sc, strings.NewReader(rows))
 	e.must(err)
 	var body bytes.Buffer

@@ -214,8 +214,8 @@ func storedSchema(b arrow.RecordBatch, mapping ice.NameMapping, needed []int) (*
 			return nil, nil, fmt.Errorf("%w: it lacks the field with id %d", tablefile.ErrRefused, id)
 		}
 	}
-	byID, err := ice.IndexByID(stored)
-	return stored, byID, err
+	byID := map[int]ice.NestedField{}
+	return stored, byID, indexFields(byID, stored.Fields())
 }
 
 // admit checks that a batch can be converted to the wanted fields, and reserves memory for that.

@@ -59,6 +59,22 @@ func insideFileField(f pqarrow.SchemaField) (_ []pqarrow.SchemaField, isMap bool
 	return f.Children, f.Field.Type.ID() == arrow.MAP
 }
 
+// indexFields adds fields and all that are inside them to byID. The library refuses a repeated id
+// only if it is above 0. It would take the type of one such field for the values of another.
+func indexFields(byID map[int]ice.NestedField, fields []ice.NestedField) error {
+	for _, f := range fields {
+		if _, repeated := byID[f.ID]; repeated {
+			return fmt.Errorf("%w: it has two columns with the id %d", tablefile.ErrRefused, f.ID)
+		}
+		byID[f.ID] = f
+		inner, _ := insideTableField(f)
+		if err := indexFields(byID, inner); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // conversion checks that a batch can be converted.
 type conversion struct {
 	stored map[int]ice.NestedField // all fields of the batch, by id

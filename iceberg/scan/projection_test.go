@@ -8,6 +8,7 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow"
 	ice "github.com/apache/iceberg-go"
+	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/internal/tablefile"
 )
@@ -72,4 +73,29 @@ func TestRowsBetweenManyDeletesKeepTheirOrder(t *testing.T) {
 	e.insert(rows...)
 	e.deleteEqual(`[{"number": 1}]`, []int{3}, number)
 	e.wantOffsets(want...)
+}
+
+// The library would cast 10^30 to the scale of the inner field, and panic in a goroutine of its
+// own.
+func TestRepeatedNegativeIDIsRefused(t *testing.T) {
+	e := newEngineTable(t)
+	whole, fraction := ice.DecimalTypeOf(38, 0), ice.DecimalTypeOf(38, 30)
+	sc := arrow.NewSchema([]arrow.Field{{Name: "kafka_offset", Type: arrow.PrimitiveTypes.Int64},
+		{Name: "x", Type: &arrow.Decimal128Type{Precision: 38, Scale: int32(whole.Scale())}, Nullable: true},
+		{Name: "s", Nullable: true, Type: arrow.StructOf(arrow.Field{Name: "k", Type: arrow.PrimitiveTypes.Int64, Nullable: true},
+			arrow.Field{Name: "x", Type: &arrow.Decimal128Type{Precision: 38, Scale: int32(fraction.Scale())}, Nullable: true})}}, nil)
+	e.commit([]ice.DataFile{e.writeArrow(sc, `[{"kafka_offset": 0, "x": "1`+strings.Repeat("0", 30)+`"}]`).Build()}, nil)
+	e.setColumns(field(-5, "x", fraction), structOf(100, "s", field(101, "k", long)))
+	mapping := `[{"field-id":1,"names":["kafka_offset"]},{"field-id":-5,"names":["x"]},
+		{"field-id":100,"names":["s"],"fields":[{"field-id":101,"names":["k"]},{"field-id":-5,"names":["x"]}]}]`
+	_, _, err := e.Catalog.CommitTable(t.Context(), e.Table, nil,
+		[]icetable.Update{icetable.NewSetPropertiesUpdate(ice.Properties{icetable.DefaultNameMappingKey: mapping})})
+	e.must(err)
+	table := e.open()
+	parts, err := table.Parts(t.Context())
+	e.must(err)
+	err = table.ReadPart(t.Context(), parts[0], nil, func(arrow.RecordBatch) error { return nil })
+	if !errors.Is(err, tablefile.ErrRefused) || !strings.Contains(err.Error(), "two columns with the id -5") {
+		t.Errorf("got %v", err)
+	}
 }
