@@ -1,6 +1,7 @@
 package readreplica
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -32,15 +33,19 @@ const (
 )
 
 // decide truncates a response before the first transaction whose marker is not found, and lists the
-// aborted transactions in the response.
-func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
+// aborted transactions in the response. res is the result of r.
+func (p *Partition) decide(ctx context.Context, r logio.ReadRequest, res *logio.ReadResult) error {
 	open := map[int64]record.Offset{} // by producer, where a transaction without a marker so far begins
 	at := record.Offset(0)
 	for _, raw := range res.Batches {
 		p.track(record.Batch(raw), open, res)
 		at = record.Batch(raw).NextOffset()
 	}
+	end := at
 	at = p.recall(open, res, at)
+	// A search can take long, and reads chunks of its own. So the result keeps no large chunk
+	// meanwhile.
+	dropped := len(open) > 0 && at < res.Offsets.HighWatermark && shed(res, r.BytesMax+logio.LargeChunkBytes)
 	// Search up to the high watermark: a marker may lie above the last stable offset.
 	for n := 0; len(open) > 0 && at < res.Offsets.HighWatermark && n < markersReads; n++ {
 		more, err := p.give(ctx, logio.ReadRequest{Offset: at, BytesMax: markersBytes, MinOne: true, CurrentEpoch: -1})
@@ -67,8 +72,33 @@ func (p *Partition) decide(ctx context.Context, res *logio.ReadResult) error {
 		p.remember(id, markerResult{from: from, marker: -1, end: at})
 		res.Offsets.LastStable = min(res.Offsets.LastStable, from)
 	}
-	clip(res, res.Offsets.LastStable)
+	if dropped && r.Offset < res.Offsets.LastStable {
+		again, err := p.give(ctx, r)
+		if err != nil {
+			return err
+		}
+		res.Batches, res.Bytes, res.Release = again.Batches, again.Bytes, again.Release
+	}
+	clip(res, min(end, res.Offsets.LastStable)) // a second read may reach further than the first
 	return nil
+}
+
+// shed makes a result release the chunks that it refers to. The result keeps a copy of its batches,
+// or drops them if they exceed bytesMax.
+func shed(res *logio.ReadResult, bytesMax int) (dropped bool) {
+	if dropped = res.Size() > bytesMax; dropped {
+		res.Batches, res.Bytes = nil, [logio.SourceCount]int64{}
+	}
+	if res.Release == nil {
+		return dropped
+	}
+	copies := make([][]byte, len(res.Batches))
+	for i, b := range res.Batches {
+		copies[i] = bytes.Clone(b)
+	}
+	res.Release()
+	res.Batches, res.Release = copies, nil
+	return dropped
 }
 
 // track opens a transaction with its first batch, and closes it with its marker.

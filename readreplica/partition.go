@@ -397,7 +397,7 @@ func (p *Partition) offsets() logio.Offsets {
 func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadResult, error) {
 	res, err := p.give(ctx, r)
 	if err == nil && r.Isolation == logio.ReadCommitted {
-		err = p.decide(ctx, &res)
+		err = p.decide(ctx, r, &res)
 	}
 	return res, err
 }
