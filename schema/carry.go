@@ -160,7 +160,7 @@ func (r *Registry) Carry(ctx context.Context, c CarryRequest) (CarryResult, erro
 	if err := r.look(ctx, decide); err != nil || stops() {
 		return plan.result(), err
 	}
-	free, err := r.toWrite(ctx)
+	ctx, free, err := r.toWrite(ctx)
 	if err != nil {
 		return CarryResult{}, err
 	}

@@ -130,7 +130,7 @@ func (s *state) followLevel(name string, level Level) ([]pendingRecord, error) {
 
 // writeDecided writes the records that decide returns.
 func (r *Registry) writeDecided(ctx context.Context, decide func(*state) ([]pendingRecord, error)) error {
-	free, err := r.toWrite(ctx)
+	ctx, free, err := r.toWrite(ctx)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/valyala/fastjson"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/schema/language"
 )
 
@@ -137,7 +138,7 @@ func sameIdentity(a, b Schema) bool {
 // identifyNew identifies the schemas that records have added. It must succeed before anybody reads
 // the state, because it changes these schemas and their versions. Its error is that of ctx;
 // the next call continues.
-func (s *state) identifyNew(ctx context.Context) error {
+func (s *state) identifyNew(ctx context.Context, load *fair.SharedLoad) error {
 	if len(s.unidentified) == 0 {
 		return nil
 	}
@@ -148,6 +149,7 @@ func (s *state) identifyNew(ctx context.Context) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+			load.Next()
 			if one.identify(); s.ids[one.identity] == 0 {
 				s.ids[one.identity] = id
 			}

@@ -51,13 +51,14 @@ func TestInterruptedLoadIdentifiesAllVersions(t *testing.T) {
 	}
 	ended, stop := context.WithCancel(t.Context())
 	stop()
-	if err := errors.Join(take("a", 9, `{"a":1,"b":2}`), take("b", 5, `{"b":2,"a":1}`), take("c", 7, "{}")); err != nil || s.identifyNew(ended) == nil {
+	if err := errors.Join(take("a", 9, `{"a":1,"b":2}`), take("b", 5, `{"b":2,"a":1}`), take("c", 7, "{}")); err != nil ||
+		s.identifyNew(ended, new(fair.SharedLoad)) == nil {
 		t.Fatalf("want only identifyNew to fail: %v", err)
 	}
 	if err := take("d", 9, "{}"); err == nil {
 		t.Error("an id gets a second schema")
 	}
-	if err := errors.Join(take("e", 9, `{"b":2,"a":1}`), s.take([]byte(versionKey("c")), nil), s.identifyNew(t.Context())); err != nil {
+	if err := errors.Join(take("e", 9, `{"b":2,"a":1}`), s.take([]byte(versionKey("c")), nil), s.identifyNew(t.Context(), new(fair.SharedLoad))); err != nil {
 		t.Fatal(err)
 	}
 	want := Schema{Text: `{"a":1,"b":2}`}

@@ -122,7 +122,12 @@ func (r *Registry) look(ctx context.Context, fn func(s *state) error) error {
 // does not hold then: the schema may be one of those that are not loaded.
 func (r *Registry) lookLoaded(ctx context.Context, fn func(s *state) error) error {
 	ctx = logio.WithArrival(ctx, logio.Arrival{At: time.Now(), Wait: logio.ConfirmationWait})
-	free, err := take(ctx, r.turn)
+	waiter := ctx
+	if ctx.Value(writingKey{}) != nil {
+		// All changes wait for this one, so it must not queue behind the reads of its own user.
+		waiter = fair.WithClient(ctx, fair.Client{User: "the writer"})
+	}
+	free, err := take(waiter, r.turn)
 	if err != nil {
 		return err
 	}
@@ -156,6 +161,7 @@ func (r *Registry) catchUp(ctx context.Context) error {
 		r.log, r.next, r.state, r.incarnation = log, o.LogStart, newState(r.state.bytesMax), 1
 	}
 	var of logReplay // with its own memory: a batch may be large
+	var load fair.SharedLoad
 	defer func() {
 		if of.passed > 0 {
 			r.cfg.Logger.Warn("skipped invalid schema registry records", "topic", Topic, "count", of.passed, "first_offset", int64(of.first), "error", of.why)
@@ -175,9 +181,10 @@ func (r *Registry) catchUp(ctx context.Context) error {
 			}
 			r.batch(&of, b)
 			r.moveIfScattered()
+			load.Next()
 		}
 	}
-	return r.state.identifyNew(ctx)
+	return r.state.identifyNew(ctx, &load)
 }
 
 // logReplay reads records for catchUp and counts the invalid ones, which are skipped as in other
@@ -239,11 +246,15 @@ func (r *Registry) idAfter(newest int, incarnation uint64) int {
 	return newest + 1 + int(min(gap, uint64(idMax-newest)/2))
 }
 
+// writingKey marks the context of the holder of Registry.writing.
+type writingKey struct{}
+
 // toWrite takes the lock writing, and creates the topic if there is none. It waits until an earlier
-// append is either in the log or lost, because a change has to be based on it.
-func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
+// append is either in the log or lost, because a change has to be based on it. The caller uses the
+// returned context while it holds the lock.
+func (r *Registry) toWrite(ctx context.Context) (_ context.Context, free func(), err error) {
 	if free, err = take(ctx, r.writing); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if r.unsure != nil {
 		select {
@@ -251,7 +262,7 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 			r.unsure = nil
 		case <-ctx.Done():
 			free()
-			return nil, fmt.Errorf("wait for an earlier change: %w", ctx.Err())
+			return nil, nil, fmt.Errorf("wait for an earlier change: %w", ctx.Err())
 		}
 	}
 	log, err := r.cfg.Log()
@@ -260,9 +271,9 @@ func (r *Registry) toWrite(ctx context.Context) (free func(), err error) {
 	}
 	if err != nil {
 		free()
-		return nil, fmt.Errorf("create %s: %w", Topic, err)
+		return nil, nil, fmt.Errorf("create %s: %w", Topic, err)
 	}
-	return free, nil
+	return context.WithValue(ctx, writingKey{}, true), free, nil
 }
 
 // write appends changes that were decided in a leader epoch, and waits until they are committed.

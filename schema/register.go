@@ -401,7 +401,7 @@ func (r *Registry) register(ctx context.Context, name string, given *Registratio
 				name, strings.Join(reasons, ", "))
 		}
 	}
-	free, err := r.toWrite(ctx)
+	ctx, free, err := r.toWrite(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 // change calls fn with a state that includes all committed records, and writes the changes that fn
 // returns.
 func (r *Registry) change(ctx context.Context, fn func(s *state) ([]pendingRecord, error)) error {
-	free, err := r.toWrite(ctx)
+	ctx, free, err := r.toWrite(ctx)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/limit/memory"
 )
 
 func TestSlowSchemaDelaysOnlyItsUser(t *testing.T) {
@@ -49,6 +50,26 @@ func TestSlowListingsDelayOthersByOneTurn(t *testing.T) {
 			if look("bob", 0); time.Since(began) > time.Second {
 				t.Errorf("bob has waited for %v", time.Since(began))
 			}
+		}
+	})
+}
+
+func TestWriterDoesNotQueueBehindItsOwnReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Config{Memory: memory.New(0, nil), Log: func() (Log, error) { return nil, nil }, Create: func(context.Context) error { return nil }})
+		ctx := fair.WithClient(t.Context(), fair.Client{User: "eve"})
+		var readers sync.WaitGroup
+		defer readers.Wait()
+		for range 10 {
+			readers.Go(func() { _ = r.look(ctx, func(*state) error { <-time.After(time.Second); return nil }) })
+		}
+		synctest.Wait()
+		began := time.Now()
+		if err := r.writeDecided(ctx, func(*state) ([]pendingRecord, error) { return nil, errIDTaken }); !errors.Is(err, errIDTaken) {
+			t.Fatal(err)
+		}
+		if waited := time.Since(began); waited > 2*time.Second {
+			t.Errorf("all changes have waited for %v", waited)
 		}
 	})
 }

@@ -153,6 +153,9 @@ func (c *Runtime[C]) loadSome(ctx context.Context, s *Shard[C], now time.Time) (
 	if err != nil {
 		c.cfg.Log.Warn(c.cfg.What+" are not loaded yet", "partition", s.partition, "offset", s.load.Next(), "error", err)
 	}
+	if !done && !s.load.stalled {
+		s.urgency.Next()
+	}
 	if done {
 		s.compactor.grown.Add(s.load.bytes)
 		s.load = Replay{} // for loadOther, and to free the last batch

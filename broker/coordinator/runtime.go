@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/logio"
 	"tidewater/internal/record"
 )
@@ -116,7 +117,8 @@ type Shard[C Core] struct {
 	core      C
 	reads     []Effect // for the next Step
 	flying    int      // writes without a result
-	load      Replay   // Step's caller owns load and compactor
+	load      Replay   // Step's caller owns load, urgency and compactor
+	urgency   fair.SharedLoad
 	compactor Compactor
 }
 

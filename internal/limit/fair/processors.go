@@ -17,7 +17,43 @@ const (
 	// While a round takes longRound, a turn lasts up to roundsMax rounds. That applies only to users
 	// with more than fewConnections for each processor, since no others can cause such rounds.
 	longRound, roundsMax, fewConnections = 400 * time.Millisecond, 16, 16
+	// A SharedLoad becomes urgent after urgentAfter, and stays so for urgentLasts after each piece.
+	// Meanwhile urgentRound replaces congestedAfter and longRound. A round takes that long with about
+	// three runnable goroutines for each processor.
+	urgentAfter, urgentLasts, urgentRound = 2 * time.Second, 2 * time.Second, 30 * time.Millisecond
 )
+
+// urgentUntil belongs to the process, as Go's scheduler does. It is nil before the first urgent
+// load.
+var urgentUntil atomic.Pointer[time.Time]
+
+// SharedLoad is a load of state that the requests of all users wait for. It runs on one goroutine,
+// so a flood that stays just below congestion would make it twenty times slower. While a load takes
+// long, all Processors therefore keep fewer steps of clients runnable. The zero value is ready. It
+// is not safe for concurrent use.
+type SharedLoad struct{ began time.Time }
+
+// Next is called for each piece that the load has read. A load that only waits slows no client.
+func (l *SharedLoad) Next() {
+	if now := time.Now(); l.began.IsZero() {
+		l.began = now
+	} else if now.Sub(l.began) >= urgentAfter {
+		urgentUntil.Store(new(now.Add(urgentLasts)))
+	}
+}
+
+// thresholds say when clients take turns, and when these turns are long.
+type thresholds struct {
+	congestedAfter, longRound time.Duration
+	fewConnections            int64 // for each processor
+}
+
+func currentThresholds() thresholds {
+	if until := urgentUntil.Load(); until != nil && time.Until(*until) > 0 {
+		return thresholds{congestedAfter: urgentRound, longRound: urgentRound, fewConnections: 1}
+	}
+	return thresholds{congestedAfter: congestedAfter, longRound: longRound, fewConnections: fewConnections}
+}
 
 // Processors shares CPU time among clients. Go shares it among goroutines, so one client with a
 // thousand busy connections makes each other goroutine wait for seconds, each time that it blocks.
@@ -52,8 +88,8 @@ func (p *Processors) Admit(ctx context.Context, c Client) {
 	p.turns.Do(ctx, c, func() {
 		// Steps that compute for many rounds would still pile up, until a round is as long as a step.
 		for range roundsMax {
-			began := time.Now()
-			if p.yield(); time.Since(began) < longRound || ctx.Err() != nil || !p.hasManyConnections(c) {
+			began, limits := time.Now(), currentThresholds()
+			if p.yield(); time.Since(began) < limits.longRound || ctx.Err() != nil || !p.hasManyConnections(c, limits.fewConnections) {
 				return
 			}
 			p.congestedUntil.Store(p.now() + int64(congestionLasts))
@@ -88,8 +124,8 @@ func (s *LongStep) Next(admit func()) {
 }
 
 // hasManyConnections is false without a user, because the logins of all users can share an address.
-func (p *Processors) hasManyConnections(c Client) bool {
-	return c.User != "" && p.connections.UsedBy(c) > fewConnections*p.turns.perClient
+func (p *Processors) hasManyConnections(c Client, few int64) bool {
+	return c.User != "" && p.connections.UsedBy(c) > few*p.turns.perClient
 }
 
 // congested checks how long the probe has been waiting, or starts the next one. The callers do that
@@ -98,7 +134,7 @@ func (p *Processors) congested() bool {
 	now, began := p.now(), p.probeBegan.Load()
 	waiting, age := began > p.probeEnded.Load(), time.Duration(now-began)
 	switch {
-	case waiting && age >= congestedAfter:
+	case waiting && age >= currentThresholds().congestedAfter:
 		p.congestedUntil.Store(now + int64(congestionLasts))
 	case !waiting && age >= probeEvery && p.probeBegan.CompareAndSwap(began, now):
 		go func() {
@@ -112,7 +148,7 @@ func (p *Processors) congested() bool {
 // endProbe records the probe's wait. While long steps fill the processors, no caller may see it.
 func (p *Processors) endProbe(began int64) {
 	now := p.now()
-	if time.Duration(now-began) >= congestedAfter {
+	if time.Duration(now-began) >= currentThresholds().congestedAfter {
 		p.congestedUntil.Store(now + int64(congestionLasts))
 	}
 	p.probeEnded.Store(now)

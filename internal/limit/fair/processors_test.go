@@ -74,6 +74,36 @@ func TestLongRoundsDelayOnlyUsersWithManyConnections(t *testing.T) {
 	})
 }
 
+// Rounds of 50 ms are no congestion, except while a shared load is long and makes progress.
+func TestLongSharedLoadMakesTurnsLong(t *testing.T) {
+	defer urgentUntil.Store(nil)
+	synctest.Test(t, func(t *testing.T) {
+		const round = 50 * time.Millisecond
+		rounds := func(connections int64) (n int) {
+			p, c, held := NewProcessors(New(Config{Max: 1})), Client{User: "eve"}, new(Share)
+			p.connections.Join(held, c)
+			held.Add(connections * p.turns.perClient)
+			p.endProbe(-int64(round))
+			p.yield = func() { n++; <-time.After(round) }
+			p.Admit(t.Context(), c)
+			return n
+		}
+		var load SharedLoad
+		load.Next()
+		<-time.After(urgentAfter - 1)
+		if load.Next(); rounds(2) != 0 {
+			t.Error("a short load has delayed a client")
+		}
+		<-time.After(1)
+		if load.Next(); rounds(1) != 1 || rounds(2) != roundsMax {
+			t.Error("a long load must give long turns to a user with more connections than processors, and only to that one")
+		}
+		if <-time.After(urgentLasts); rounds(2) != 0 {
+			t.Error("a load without progress has delayed a client")
+		}
+	})
+}
+
 func TestOnlyLongStepsAskAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for each, want := range map[time.Duration]int{0: 0, sliceMax / itemsPerCheck: 99} {
