@@ -32,8 +32,9 @@ import (
 )
 
 const (
-	// visitsMax limits the requests in progress. Users and addresses share it fairly.
-	visitsMax = 64
+	// visitsMax limits the requests in progress. One person gets few of them, because they can all
+	// compute at once.
+	visitsMax, visitsPerPersonMax = 64, 8
 	// pageTimeout limits a page or a change, and longTimeout a response that is streamed.
 	pageTimeout = 20 * time.Second
 	longTimeout = time.Hour
@@ -137,7 +138,7 @@ type Console struct {
 	mux         *http.ServeMux
 	cluster     atomic.Pointer[Cluster] // nil while the broker starts
 	sessions    *session.Store
-	visits      *fair.Limit
+	visits      *fair.Capped
 	memory      *fair.Limit
 	tableReads  *fair.Limit
 	tableMemory *preview.Memory
@@ -153,7 +154,7 @@ type Console struct {
 // New returns a console. Until Attach, its pages say that the broker is starting.
 func New(cfg Config) *Console {
 	c := &Console{cfg: cfg, path: pathOf(cfg.URL), mux: http.NewServeMux(), sessions: session.NewStore(time.Now),
-		visits: fair.New(fair.Config{Max: visitsMax}), formToken: rand.Text()}
+		visits: fair.NewTurns(visitsMax, visitsPerPersonMax), formToken: rand.Text()}
 	c.memory = cfg.Memory.Limit(memory.Console, fair.Config{Overdraft: true})
 	c.tableReads, c.tableMemory = fair.New(fair.Config{Max: tableReadsMax}), preview.NewMemory(cfg.Memory)
 	c.queries = fair.NewTurns(queriesMax, queriesPerPersonMax)

@@ -79,14 +79,13 @@ func (v *pageRequest) admit(public bool) error {
 	if err := auditlog.AdmitHTTP(v.r); err != nil {
 		return refuse(http.StatusTooManyRequests, "The audit log limits changes, and %v.", err)
 	}
-	share := new(fair.Share)
-	v.console.visits.Join(share, client)
-	v.cleanup = append(v.cleanup, share.Leave)
 	ctx, stop := context.WithTimeout(v.ctx, turnTimeout)
 	defer stop()
-	if n, _ := share.Take(ctx, 1, 1); n == 0 {
+	turn := v.console.visits.Reserve(ctx, v.person(), 1)
+	if turn == nil {
 		return errConsoleBusy
 	}
+	v.cleanup = append(v.cleanup, turn.Release)
 	v.memory = new(fair.Share)
 	v.console.memory.Join(v.memory, client)
 	v.cleanup = append(v.cleanup, v.memory.Leave)
