@@ -1,7 +1,9 @@
 package share
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"tidewater/internal/logio"
@@ -53,13 +55,14 @@ const movedRunsMax = 1 << 22
 func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from record.Offset, read logio.ReadResult) []AcquiredRange {
 	a := acquisition{window: w, want: want, limits: l, until: now.Add(l.lock), room: l.inFlight - w.inFlight()}
 	at, checkAt, moved := from, runsReserved, 0
+	aborts := slices.SortedFunc(slices.Values(read.Aborted), byProducerAndMarker)
 	for b, err := range record.Batches(read.Batches...) {
 		if err != nil {
 			break // a log returns whole batches
 		}
 		a.skip(at, b.BaseOffset())
 		at = b.NextOffset()
-		if b.Control() || b.Hole() || aborted(read.Aborted, b) {
+		if b.Control() || b.Hole() || aborted(aborts, b) {
 			a.skip(max(b.BaseOffset(), from), at)
 		} else if !a.take(b.BaseOffset(), at) {
 			break
@@ -78,16 +81,15 @@ func (w *window) acquire(now time.Time, l limits, want AcquireRequest, from reco
 	return a.given
 }
 
-func aborted(all []logio.AbortedTxn, b record.Batch) bool {
-	if !b.Transactional() {
-		return false
-	}
-	for _, t := range all {
-		if t.ProducerID == b.ProducerID() && b.BaseOffset() >= t.FirstOffset && b.LastOffset() <= t.LastOffset {
-			return true
-		}
-	}
-	return false
+func byProducerAndMarker(a, b logio.AbortedTxn) int {
+	return cmp.Or(cmp.Compare(a.ProducerID, b.ProducerID), cmp.Compare(a.LastOffset, b.LastOffset))
+}
+
+// aborted needs transactions that are sorted byProducerAndMarker. Those of one producer do not
+// overlap, so only the one with the next marker can contain the batch.
+func aborted(sorted []logio.AbortedTxn, b record.Batch) bool {
+	i, _ := slices.BinarySearchFunc(sorted, logio.AbortedTxn{ProducerID: b.ProducerID(), LastOffset: b.LastOffset()}, byProducerAndMarker)
+	return b.Transactional() && i < len(sorted) && sorted[i].ProducerID == b.ProducerID() && sorted[i].FirstOffset <= b.BaseOffset()
 }
 
 type acquisition struct {
