@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -65,8 +66,16 @@ func (r *request) groupClient() group.Client {
 		user = string(r.who.Principal)
 	}
 	return group.Client{ID: r.clientID, Host: r.clientHost, User: user, Pending: r.pendingGroups, Arrived: r.came,
-		Turn: func(ctx context.Context, submit func()) {
-			r.from.s.limits.groups.Do(ctx, r.from.counted.Load().client, submit)
+		Turn: func(ctx context.Context, submit func() time.Duration) {
+			turn := r.from.s.limits.groups.Reserve(ctx, r.from.counted.Load().client, 1)
+			if turn == nil {
+				return
+			}
+			if rest := submit(); rest > 0 {
+				turn.ReleaseAfter(rest)
+			} else {
+				turn.Release()
+			}
 		},
 		May: func(o auth.Operation, kind auth.ResourceType, name string) bool {
 			allowed := r.may(o, kind, name)

@@ -92,7 +92,7 @@ func (s *classicGroup) subscribed() (topics map[string]bool, known bool) {
 	}
 	topics = map[string]bool{}
 	for _, m := range s.members {
-		said, err := decodeSubscription(m.metadata(s.protocolName))
+		said, err := readSubscription(m.metadata(s.protocolName))
 		if err != nil || len(topics) > embeddedElementsMax {
 			return nil, false
 		}

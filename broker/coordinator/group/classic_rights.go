@@ -35,7 +35,7 @@ func (c *Coordinator) join(now time.Time, cl Client, req *kmsg.JoinGroupRequest,
 	})
 	if cl.classic != nil {
 		cl.classic.check(cl)
-		c.With(req.Group, charged(cl.payer(), req.Group, func(k *core) { k.join(c.cfg.Now(), cl, req, done) }))
+		c.With(req.Group, cl.timed(charged(cl.payer(), req.Group, func(k *core) { k.join(c.cfg.Now(), cl, req, done) })))
 		cl.classic.report(cl)
 	}
 }

@@ -126,6 +126,7 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 	if req.Version <= 4 && req.RetentionTimeMillis >= 0 {
 		expires = now.UnixMilli() + req.RetentionTimeMillis
 	}
+	mayBeMember := g != nil && c.checkIDs(req.Group, req.MemberID, nil) == nil // staleCommit hashes the id for each partition
 	for i, t := range req.Topics {
 		name, code := topics[i].name, topics[i].code
 		partitions, known := c.cfg.partitionCount(name)
@@ -145,7 +146,7 @@ func (c *core) checkCommit(now time.Time, cl Client, req *kmsg.OffsetCommitReque
 				o.metadata = *p.Metadata
 			}
 			pcode, stale := code, int16(0)
-			if g != nil {
+			if mayBeMember {
 				stale = g.protocol.staleCommit(req, name, p.Partition)
 			}
 			switch {

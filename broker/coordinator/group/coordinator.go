@@ -144,7 +144,7 @@ func (c *Coordinator) Submit(cl Client, req kmsg.Request, done func(kmsg.Respons
 
 // Do is Submit for a caller that waits. The error is that of the context.
 func (c *Coordinator) Do(ctx context.Context, cl Client, req kmsg.Request) (kmsg.Response, error) {
-	return coordinator.Wait(ctx, func(done func(kmsg.Response)) { cl.inTurn(ctx, func() { c.Submit(cl, req, done) }) })
+	return coordinator.Wait(ctx, func(done func(kmsg.Response)) { cl.inTurn(ctx, func(cl Client) { c.Submit(cl, req, done) }) })
 }
 
 func (c *Coordinator) list(cl Client, req *kmsg.ListGroupsRequest, done func(kmsg.Response)) {

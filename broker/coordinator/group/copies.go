@@ -231,7 +231,7 @@ func (c *Coordinator) Uncommitted(ctx context.Context, cl Client, req *kmsg.Offs
 	if req.Version < groupsVersion {
 		asked = []kmsg.OffsetFetchRequestGroup{oneGroup(req)}
 	}
-	cl.inTurn(ctx, func() {
+	cl.inTurn(ctx, func(cl Client) {
 		for _, ask := range asked {
 			var places []Place
 			for _, t := range ask.Topics {

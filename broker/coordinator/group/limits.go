@@ -66,11 +66,17 @@ func firstBatch[T any](all []T, recordBytes func(T) int) (some []T, bytes int) {
 }
 
 // decodeSubscription decodes the metadata of a classic consumer. Its topics are sorted and unique.
-func decodeSubscription(b []byte) (said kmsg.ConsumerMemberMetadata, err error) {
+func decodeSubscription(b []byte) (kmsg.ConsumerMemberMetadata, error) {
+	said, err := readSubscription(b)
+	said.Topics = uniqueNames(said.Topics)
+	return said, err
+}
+
+// readSubscription is decodeSubscription without the sort, which takes most of its time.
+func readSubscription(b []byte) (said kmsg.ConsumerMemberMetadata, err error) {
 	if err = countSubscription(b).check(); err == nil {
 		err = guard.Call(func() error { return said.ReadFrom(b) })
 	}
-	said.Topics = uniqueNames(said.Topics)
 	return said, err
 }
 

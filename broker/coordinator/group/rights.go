@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -40,7 +41,8 @@ type Client struct {
 	Operations func(kind auth.ResourceType, name string) int32
 	// Turn runs submit when it is the client's turn, or not at all if ctx ends first. All groups share
 	// one lock, and without turns a client would get it once for each of its connections.
-	Turn func(ctx context.Context, submit func())
+	// submit returns how long the turn must last afterwards.
+	Turn func(ctx context.Context, submit func() (rest time.Duration))
 	// Pending has the groups whose OffsetFetch must be retried, because a link lacks their offsets.
 	Pending map[string]bool
 	// Arrived is when the request came, for coordinator.Shard.Replaced. It may be zero.
@@ -50,14 +52,40 @@ type Client struct {
 	match *patternMatch
 	// classic has the rights to the topics of classic members, if the request needs them.
 	classic *classicRights
+	// locked sums the nanoseconds for which the request holds the lock. It is nil outside a turn.
+	locked *atomic.Int64
 }
 
-func (cl Client) inTurn(ctx context.Context, submit func()) {
+// If a request has held the lock for slowHold, its turn lasts restFactor times as long afterwards,
+// up to restMax. Another user's request takes the lock several times, and would otherwise wait for
+// further slow requests each time.
+const slowHold, restFactor, restMax = 50 * time.Millisecond, 4, 5 * time.Second
+
+func (cl Client) inTurn(ctx context.Context, submit func(Client)) {
 	if cl.Turn == nil {
-		submit()
+		submit(cl)
 		return
 	}
-	cl.Turn(ctx, submit)
+	cl.locked = new(atomic.Int64)
+	cl.Turn(ctx, func() time.Duration {
+		submit(cl)
+		if held := time.Duration(cl.locked.Load()); held >= slowHold {
+			return min(restFactor*held, restMax)
+		}
+		return 0
+	})
+}
+
+// timed returns fn, whose time counts for the client's turn.
+func (cl Client) timed(fn func(*core)) func(*core) {
+	if cl.locked == nil {
+		return fn
+	}
+	return func(k *core) {
+		began := k.cfg.Now()
+		fn(k)
+		cl.locked.Add(int64(k.cfg.Now().Sub(began)))
+	}
 }
 
 // name returns the fields of a client that a group stores.
@@ -92,7 +120,7 @@ func (c *Coordinator) with(cl Client, o auth.Operation, id string, fn func(*core
 	if !cl.may(o, auth.Group, id) {
 		return c.refuse(kerr.GroupAuthorizationFailed, fn)
 	}
-	return c.With(id, fn)
+	return c.With(id, cl.timed(fn))
 }
 
 // withMember is with for the heartbeat of a member that names the topics it needs.

@@ -1,8 +1,10 @@
 package group
 
 import (
+	"context"
 	"math"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -74,5 +76,19 @@ func TestStreamsMemberNeedsRights(t *testing.T) {
 				t.Errorf("answered %v, want %v", kerr.ErrorForCode(got.ErrorCode), line.want)
 			}
 		})
+	}
+}
+
+func TestSlowRequestRestsAfterItsTurn(t *testing.T) {
+	for held, want := range map[time.Duration]time.Duration{slowHold - 1: 0, slowHold: restFactor * slowHold, time.Minute: restMax} {
+		now, rest := time.Unix(0, 0), time.Duration(-1)
+		cl := Client{Turn: func(_ context.Context, submit func() time.Duration) { rest = submit() }}
+		cl.inTurn(t.Context(), func(cl Client) {
+			now = now.Add(time.Hour) // a wait for the lock does not count
+			cl.timed(func(*core) { now = now.Add(held) })(&core{cfg: &Config{Now: func() time.Time { return now }}})
+		})
+		if rest != want {
+			t.Errorf("after %v with the lock, the turn lasts %v, want %v", held, rest, want)
+		}
 	}
 }

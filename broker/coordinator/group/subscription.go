@@ -73,7 +73,7 @@ func (c *Coordinator) beat(now time.Time, cl Client, req *kmsg.ConsumerGroupHear
 	}
 	if expression != "" || cl.classic != nil {
 		cl.classic.check(cl)
-		c.With(req.Group, charged(cl.payer(), req.Group, func(k *core) { k.beat(c.cfg.Now(), cl, req, done) }))
+		c.With(req.Group, cl.timed(charged(cl.payer(), req.Group, func(k *core) { k.beat(c.cfg.Now(), cl, req, done) })))
 		cl.classic.report(cl)
 	}
 }

@@ -58,7 +58,9 @@ func (g *group) unsettle(p topicPartition, by int) {
 // has then checked that the group's partition of __consumer_offsets is in the producer's
 // transaction. The error is that of the context.
 func (c *Coordinator) CommitTransactional(ctx context.Context, cl Client, req *kmsg.TxnOffsetCommitRequest, guard logio.Guard) (kmsg.Response, error) {
-	return coordinator.Wait(ctx, func(done func(kmsg.Response)) { cl.inTurn(ctx, func() { c.SubmitTransactional(cl, req, guard, done) }) })
+	return coordinator.Wait(ctx, func(done func(kmsg.Response)) {
+		cl.inTurn(ctx, func(cl Client) { c.SubmitTransactional(cl, req, guard, done) })
+	})
 }
 
 // SubmitTransactional is CommitTransactional for a caller that does not wait. It calls done like
