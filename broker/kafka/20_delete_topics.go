@@ -31,6 +31,7 @@ func (s *Server) deleteTopics(ctx context.Context, r *request, m *kmsg.DeleteTop
 	}
 	policies := map[topicVersion]error{} // parsing is slow, and a request can repeat a topic
 	for _, t := range topics {
+		r.nextPartition()
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		rt.Topic, rt.TopicID = t.Topic, t.TopicID
 		found, err := s.deletable(r, t.Topic, t.TopicID, policies)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -89,6 +90,13 @@ func (s *Server) makeInternal(ctx context.Context, r *request, missing []group.I
 	defer cancel()
 	r.quotaUsage.stop()
 	defer r.quotaUsage.start()
+	if slices.ContainsFunc(missing, hasPolicy) {
+		turn := s.limits.policies.Reserve(ctx, r.from.counted.Load().client, 1) // see changesPolicy
+		if turn == nil {
+			return "Creation waits for other changes of policies"
+		}
+		defer turn.Release()
+	}
 	var failed []string
 	for _, t := range missing {
 		_, err := s.autoCreate(ctx, r, cluster.TopicSpec{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: t.ReplicationFactor, Configs: t.Configs})

@@ -297,8 +297,8 @@ func TestChangesOfOneUserKeepNobodyOut(t *testing.T) {
 		})
 	}
 	until(t, "all run or wait", func() bool { return int(running.Load())+s.limits.changes.Waiting() == 2*changesMax })
-	if n := running.Load(); n < changesMax*3/4 || n >= changesMax {
-		t.Errorf("%d changes of one user run, %d can", n, changesMax)
+	if n := running.Load(); n != changesPerUser {
+		t.Errorf("%d changes of one user run, %d can", n, changesPerUser)
 	}
 	done := make(chan struct{})
 	go change("User:other", func(context.Context, *request) kmsg.Response {

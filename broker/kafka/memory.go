@@ -50,8 +50,8 @@ const (
 	// logins, questions, and the Fetch of a consumer with few partitions.
 	ownBytes = readBufferBytes
 	// changesMax is half of what the controller accepts from one broker at a time. The other half is
-	// for the broker itself.
-	changesMax = 128
+	// for the broker itself. One user gets few of them, because their checks can all compute at once.
+	changesMax, changesPerUser = 128, 16
 	// turnsMax and turnsPerClient are the limits of limits.building and limits.groups.
 	turnsMax, turnsPerClient = 64, 2
 	// unlimited is the total of a limit that applies only to each client.
@@ -78,7 +78,7 @@ func newLimits(cfg *Config, pressed func()) limits {
 		fetched:  bytes(memory.FetchAnswers, 0),
 		cold:     bytes(memory.ColdReads, 0),
 		answers:  bytes(memory.Answers, 0),
-		changes:  fair.New(fair.Config{Max: changesMax, Reserve: changesMax / reserveShare}),
+		changes:  fair.New(fair.Config{Max: changesMax, Reserve: changesMax / reserveShare, UserMax: changesPerUser}),
 
 		partitions: bytes(memory.FetchedPartitions, 0),
 		kept:       bytes(memory.ConnectionBuffers, ownBytes),

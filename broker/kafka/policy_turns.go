@@ -1,10 +1,13 @@
 package kafka
 
 import (
+	"maps"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"tidewater/broker/coordinator/group"
+	"tidewater/internal/topicconfig"
 )
 
 // changesPolicy reports whether a request names a property of a topic's policy. The broker then
@@ -14,20 +17,20 @@ func changesPolicy(msg kmsg.Request) bool {
 	switch m := msg.(type) {
 	case *kmsg.CreateTopicsRequest:
 		return slices.ContainsFunc(m.Topics, func(r kmsg.CreateTopicsRequestTopic) bool {
-			return slices.ContainsFunc(r.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return isPolicyProperty(c.Name) })
+			return slices.ContainsFunc(r.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return topicconfig.IsPolicy(c.Name) })
 		})
 	case *kmsg.AlterConfigsRequest:
 		return slices.ContainsFunc(m.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
-			return slices.ContainsFunc(r.Configs, func(c kmsg.AlterConfigsRequestResourceConfig) bool { return isPolicyProperty(c.Name) })
+			return slices.ContainsFunc(r.Configs, func(c kmsg.AlterConfigsRequestResourceConfig) bool { return topicconfig.IsPolicy(c.Name) })
 		})
 	case *kmsg.IncrementalAlterConfigsRequest:
 		return slices.ContainsFunc(m.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-			return slices.ContainsFunc(r.Configs, func(c kmsg.IncrementalAlterConfigsRequestResourceConfig) bool { return isPolicyProperty(c.Name) })
+			return slices.ContainsFunc(r.Configs, func(c kmsg.IncrementalAlterConfigsRequestResourceConfig) bool { return topicconfig.IsPolicy(c.Name) })
 		})
 	}
 	return false
 }
 
-func isPolicyProperty(name string) bool {
-	return strings.HasPrefix(name, "tidewater.policy.") || strings.HasPrefix(name, "confluent.")
+func hasPolicy(t group.InternalTopic) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(t.Configs)), topicconfig.IsPolicy)
 }

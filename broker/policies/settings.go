@@ -56,13 +56,21 @@ var checking sync.Mutex
 
 // CheckPolicy implements cluster.Config.CheckPolicy.
 func (s *Settings) CheckPolicy(p topicconfig.Policy) (hashKey string, _ []topicconfig.Fault) {
-	if len(p.Rules)+len(p.TrialRules) > 0 {
-		checking.Lock()
-		defer checking.Unlock()
+	var alone []topicconfig.Policy
+	for rule := range slices.Chunk(p.Rules, 1) {
+		alone = append(alone, topicconfig.Policy{Rules: rule})
+	}
+	for rule := range slices.Chunk(p.TrialRules, 1) {
+		alone = append(alone, topicconfig.Policy{TrialRules: rule})
 	}
 	var fault topicconfig.Fault
-	if _, err := policy.Compile("", p); errors.As(err, &fault) {
-		return "", []topicconfig.Fault{fault}
+	for _, one := range alone {
+		checking.Lock()
+		_, err := policy.Compile("", one)
+		checking.Unlock()
+		if errors.As(err, &fault) {
+			return "", []topicconfig.Fault{fault}
+		}
 	}
 	if !p.Hashes() {
 		return "", nil

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // The properties of a policy.
@@ -246,6 +247,7 @@ func parseRules(v string) (rules []Rule, _ error) {
 }
 
 func parseMasks(v string) (masks []Mask, _ error) {
+	var folded [][]string // the paths of masks; each is compared with all others
 	err := eachEntry(v, MasksMax, func(path, action string) (err error) {
 		if len(path)+len(action) > maskBytesMax {
 			return fmt.Errorf("has more than %d bytes", maskBytesMax)
@@ -259,10 +261,11 @@ func parseMasks(v string) (masks []Mask, _ error) {
 			return errors.New(`needs one of: remove, hash, hash "SCOPE", replace with a JSON string, number or boolean`)
 		}
 		// With overlaps, a new mask could take the place of an old one.
-		if i := slices.IndexFunc(masks, m.overlaps); i >= 0 {
+		own := foldCase(m.Path)
+		if i := slices.IndexFunc(folded, func(other []string) bool { return overlap(own, other) }); i >= 0 {
 			return fmt.Errorf("can match the same field as entry %d, or a part of it", i+1)
 		}
-		masks = append(masks, m)
+		masks, folded = append(masks, m), append(folded, own)
 		return nil
 	})
 	return masks, err
@@ -299,9 +302,29 @@ func (m Mask) validAction() bool {
 	return m.With == "" && (m.Action == MaskRemove || m.Action == MaskHash)
 }
 
-func (m Mask) overlaps(o Mask) bool {
-	for i := range min(len(m.Path), len(o.Path)) {
-		if a, b := m.Path[i], o.Path[i]; a != AnyField && b != AnyField && !strings.EqualFold(a, b) {
+// foldCase returns names that are equal exactly if strings.EqualFold holds for the given ones. That
+// function takes microseconds for a long name outside ASCII.
+func foldCase(path []string) []string {
+	folded := make([]string, len(path))
+	for i, name := range path {
+		folded[i] = strings.Map(func(r rune) rune {
+			// SimpleFold passes through the spellings of a letter upwards, and then returns to the lowest.
+			for {
+				next := unicode.SimpleFold(r)
+				if next <= r {
+					return next
+				}
+				r = next
+			}
+		}, name)
+	}
+	return folded
+}
+
+// overlap reports whether two folded paths can match the same field, or a part of it.
+func overlap(a, b []string) bool {
+	for i := range min(len(a), len(b)) {
+		if a[i] != AnyField && b[i] != AnyField && a[i] != b[i] {
 			return false
 		}
 	}

@@ -96,3 +96,15 @@ func TestNamesOfMasksDiffer(t *testing.T) {
 		}
 	}
 }
+
+func TestFoldedNamesAreEqualAsInEqualFold(t *testing.T) {
+	names := []string{"k", "K", "\u212a", "i", "I", "İ", "ı", "θ", "Θ", "ϑ", "ϴ", "ß", "ẞ", "ss", "1", "\xff", "\ufffd"}
+	folded := foldCase(names)
+	for i, a := range names {
+		for j, b := range names {
+			if got := folded[i] == folded[j]; got != strings.EqualFold(a, b) {
+				t.Errorf("%q and %q are equal: %v", a, b, got)
+			}
+		}
+	}
+}
