@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"tidewater/internal/limit/fair"
 )
 
 func TestCallWaitsForACopyOfALargeSchema(t *testing.T) {
@@ -12,14 +14,16 @@ func TestCallWaitsForACopyOfALargeSchema(t *testing.T) {
 	if err != nil || v.inUse == nil {
 		t.Fatalf("the copies have no limit: %v", err)
 	}
-	if err := v.Validate(t.Context(), []byte("1")); err != nil || len(v.inUse) != 0 {
-		t.Fatalf("%d copies stay in use: %v", len(v.inUse), err)
-	}
-	for range cap(v.inUse) {
-		v.inUse <- struct{}{}
+	if err := v.Validate(t.Context(), []byte("1")); err != nil || v.inUse.Used() != 0 {
+		t.Fatalf("%d copies stay in use: %v", v.inUse.Used(), err)
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
+	for v.inUse.Reserve(ctx, fair.ClientOf(ctx), 1) != nil {
+	}
+	if err := v.Validate(fair.WithClient(t.Context(), fair.Client{User: "other"}), []byte("1")); err != nil {
+		t.Errorf("another user: %v", err)
+	}
 	if err := v.Validate(ctx, []byte("1")); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	compiled "github.com/santhosh-tekuri/jsonschema/v6"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/regexcost"
 	"tidewater/schema/language"
 )
@@ -56,7 +57,7 @@ type Validator struct {
 	// One copy stays. The garbage collector frees the spare ones when concurrent calls end.
 	idle  atomic.Pointer[validation]
 	spare sync.Pool
-	inUse chan struct{} // has a token for each copy in use; nil for a small schema
+	inUse *fair.Capped // has a turn for each copy in use; nil for a small schema
 }
 
 // validation is a compiled schema with a counter of steps. The library passes its callbacks no
@@ -89,7 +90,8 @@ func NewValidator(text string, references []language.Source) (*Validator, error)
 	}
 	v.Title, v.MemoryBytes = first.opposite.Not.Ref.Title, first.memoryBytes()
 	if v.MemoryBytes > smallCopyBytes {
-		v.inUse = make(chan struct{}, 1+copiesBytesMax/v.MemoryBytes)
+		copies := int64(1 + copiesBytesMax/v.MemoryBytes)
+		v.inUse = fair.NewTurns(copies+1, copies) // anybody can name a schema, so one is left for other users
 	}
 	v.idle.Store(first)
 	return v, nil
@@ -190,12 +192,11 @@ func eachPart(v reflect.Value, seen map[*compiled.Schema]bool, visit func(*compi
 // The error is one of those above, or that of ctx.
 func (v *Validator) Validate(ctx context.Context, value []byte) (err error) {
 	if v.inUse != nil {
-		select {
-		case v.inUse <- struct{}{}:
-			defer func() { <-v.inUse }()
-		case <-ctx.Done():
+		turn := v.inUse.Reserve(ctx, fair.ClientOf(ctx), 1)
+		if turn == nil {
 			return ctx.Err()
 		}
+		defer turn.Release()
 	}
 	doc, err := compiled.UnmarshalJSON(bytes.NewReader(value))
 	if err != nil {
