@@ -47,11 +47,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 		return logio.FoundOffset{Offset: -1, Timestamp: -1, Epoch: -1}, err
 	}
 	s := search{name: p.Name(), marks: o, end: o.End(iso), segments: p.segments, remote: remote, gather: p.gather, turns: p.cfg.Budget.searches,
-		inMemory: func(from, end record.Offset) [][]byte {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			return p.tail.collect(max(from, p.tail.start(p.live.next)), end, math.MaxInt, false)
-		},
+		inMemory: p.inMemory,
 		writtenEnd: func() record.Offset {
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -71,6 +67,22 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 		err = fmt.Errorf("search %s by time: %w", s.name, ctx.Err()) // no error of the disk or the bucket
 	}
 	return found, err
+}
+
+// inMemory implements search.inMemory. It frees the mutex between pieces.
+func (p *Partition) inMemory(from, end record.Offset) (all [][]byte) {
+	for {
+		p.mu.Lock()
+		if start := p.tail.start(p.live.next); start > from {
+			all, from = nil, start // the result must have no gap
+		}
+		some := p.tail.collect(from, end, math.MaxInt, false)
+		p.mu.Unlock()
+		if all = append(all, some...); len(some) < collectedMax {
+			return all
+		}
+		from = record.Batch(some[len(some)-1]).NextOffset()
+	}
 }
 
 func (s *search) find(ctx context.Context, ts int64) (logio.FoundOffset, error) {

@@ -105,3 +105,37 @@ func TestLocalSearchesTakeTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestReadWaitsForMemoryWithoutBuffers(t *testing.T) {
+	w := newWorld(t)
+	w.budget, w.fileBytes, w.settings.MaxMessageBytes = NewBudget(1<<30, 0), 64<<20, 4<<20
+	w.open()
+	w.p.Append(logio.AppendRequest{Batch: w.batch(1, 2<<20, nil), Acks: logio.AcksAll, Done: func(logio.AppendResult) {}})
+	w.step()
+	w.write(false)
+	g, held := &readState{limit: 1, left: 1 << 20, minOne: true, ahead: new(logio.ReadAhead)}, int64(-1)
+	g.reserve = func(context.Context, int) bool { held = g.lease.Bytes() + int64(len(g.ahead.Blocks)); return true }
+	if err := w.p.gather(t.Context(), g); err != nil || len(g.batches) != 1 || held != 0 {
+		t.Errorf("%d batches after a wait with %d bytes: %v", len(g.batches), held, err)
+	}
+}
+
+func TestReadsFromMemoryContinueAfterEachPiece(t *testing.T) {
+	const batches = 2*collectedMax + 1
+	w := newWorld(t)
+	w.open()
+	for i := range batches {
+		w.p.Append(logio.AppendRequest{Batch: w.batch(1, 1, nil), Acks: logio.AcksAll, Done: func(logio.AppendResult) {}})
+		if i%100 == 0 {
+			w.step()
+		}
+	}
+	w.step()
+	if n := len(w.p.tail.collect(0, batches, 1<<30, true)); n != collectedMax {
+		t.Errorf("one piece has %d batches", n)
+	}
+	res, err := w.p.Read(t.Context(), logio.ReadRequest{BytesMax: 1 << 30, MinOne: true, CurrentEpoch: -1})
+	if found := w.p.inMemory(0, batches); err != nil || len(res.Batches) != batches || len(found) != batches {
+		t.Errorf("a read has %d batches, a search %d: %v", len(res.Batches), len(found), err)
+	}
+}

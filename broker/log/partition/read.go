@@ -205,7 +205,10 @@ func (p *Partition) gather(ctx context.Context, g *readState) error {
 		if g.at >= tail {
 			batches := p.tail.collect(g.at, g.limit, g.left, g.one())
 			p.mu.Unlock()
-			return g.take(batches, logio.FromMemory)
+			if err := g.take(batches, logio.FromMemory); err != nil || len(batches) < collectedMax {
+				return err
+			}
+			continue
 		}
 		p.mu.Unlock()
 		before, remote := g.at, g.at < local
@@ -237,18 +240,36 @@ func (p *Partition) gather(ctx context.Context, g *readState) error {
 	return nil
 }
 
+// readAdmitted reads from the segments. A large first batch needs a reservation. The read has
+// buffers when it learns that, and thousands can wait. So it frees them first, and reads again.
+func (p *Partition) readAdmitted(ctx context.Context, g *readState, limit record.Offset) ([][]byte, error) {
+	needed, reserved := 0, 0
+	if g.reserve != nil {
+		g.lease.Admit = func(bytes int) bool { needed = bytes; return bytes <= reserved }
+	}
+	batches, err := p.segments.ReadLeased(g.at, g.left, limit, g.lease)
+	if err != nil || len(batches) > 0 || needed == 0 || !g.one() {
+		return batches, err
+	}
+	if g.lease.Release(); g.ahead != nil {
+		*g.ahead = logio.ReadAhead{}
+	}
+	if !g.reserve(ctx, needed) {
+		return nil, nil
+	}
+	reserved = needed
+	return p.segments.ReadLeased(g.at, g.left, limit, g.lease)
+}
+
 // gatherLocal reads from the segments on this disk. Memory has the log from tail on.
 func (p *Partition) gatherLocal(ctx context.Context, g *readState, tail record.Offset) error {
 	if g.lease == nil {
 		g.lease = &segment.Lease{Ahead: g.ahead}
 	}
-	if one, reserve := g.one(), g.reserve; reserve != nil {
-		g.lease.Admit = func(bytes int) bool { return one && reserve(ctx, bytes) }
-	}
-	batches, err := p.segments.ReadLeased(g.at, g.left, min(g.limit, tail), g.lease)
+	batches, err := p.readAdmitted(ctx, g, min(g.limit, tail))
 	if err == nil && len(batches) == 0 && tail < g.limit {
 		// The batch at g.at may be a hole that compaction left, which ends above tail.
-		batches, err = p.segments.ReadLeased(g.at, g.left, g.limit, g.lease)
+		batches, err = p.readAdmitted(ctx, g, g.limit)
 	}
 	if err == nil {
 		batches, err = p.soundEpochs(batches)

@@ -148,15 +148,20 @@ func (t *tail) start(logEnd record.Offset) record.Offset {
 	return t.entries[0].base
 }
 
+// collectedMax limits the batches of one collect. The shard's loop waits for the partition's mutex
+// several times in each append, and hundreds of readers can be ahead of it.
+const collectedMax = 512
+
 // collect returns batches, beginning with the one that contains from. None passes limit. They have
-// at most bytesMax bytes; with minOne there is at least one batch, whatever its size.
+// at most bytesMax bytes; with minOne there is at least one batch, whatever its size. If it
+// returns collectedMax batches, more may follow.
 func (t *tail) collect(from, limit record.Offset, bytesMax int, minOne bool) [][]byte {
-	i := sort.Search(len(t.entries), func(i int) bool { return t.entries[i].next > from })
 	var out [][]byte
 	size := 0
-	for ; i < len(t.entries) && t.entries[i].next <= limit; i++ {
+	for i := t.after(from); i < len(t.entries) && t.entries[i].next <= limit && len(out) < collectedMax; i++ {
 		e := &t.entries[i]
 		if e.base == e.next {
+			i = t.after(e.next) - 1 // any number of commands can follow each other
 			continue
 		}
 		if size += len(e.Data); size > bytesMax && !(minOne && len(out) == 0) {
@@ -165,6 +170,12 @@ func (t *tail) collect(from, limit record.Offset, bytesMax int, minOne bool) [][
 		out = append(out, e.Data)
 	}
 	return out
+}
+
+// after returns the position of the first entry that ends above an offset, or the number of
+// entries.
+func (t *tail) after(o record.Offset) int {
+	return sort.Search(len(t.entries), func(i int) bool { return t.entries[i].next > o })
 }
 
 // oldestMs returns when the oldest pending entry arrived, false if none is pending.
