@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -12,6 +13,8 @@ import (
 	icetable "github.com/apache/iceberg-go/table"
 
 	"tidewater/iceberg/internal/manifestfile"
+	"tidewater/internal/limit/turns"
+	"tidewater/internal/tablefile"
 )
 
 // mergedFilesMax is the number of files from which on a manifest is not merged with others. Without
@@ -142,9 +145,16 @@ func (t *Table) merged(ctx context.Context, c *Change, have []ice.ManifestFile) 
 
 func (t *Table) writeManifest(ctx context.Context, snapshot int64, spec ice.PartitionSpec, entries []ice.ManifestEntry) (ice.ManifestFile, error) {
 	location := fmt.Sprintf("%s/metadata/%s-m.avro", t.Meta.Location(), t.Config.NewName())
+	job := turns.JobOf(ctx)
+	readable := tablefile.BudgetFor(job, tablefile.DecodedMax)
 	body, m, err := manifestfile.Manifest{
 		Location: location, Version: t.Meta.Version(), Spec: spec, Schema: t.Meta.CurrentSchema(), SnapshotID: snapshot, Entries: entries,
+		// Engines decide how large the entries are. The body may be copied once more while it grows.
+		Progress: func(bytes int) error {
+			return cmp.Or(readable.CheckSize(int64(bytes)), job.CheckRoom(int64(bytes)), job.Compute(ctx))
+		},
 	}.Encode()
+	job.Idle()
 	if err == nil {
 		err = t.Config.FS.Write(ctx, location, body)
 	}

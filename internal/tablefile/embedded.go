@@ -66,9 +66,15 @@ func safeDefault(t iceberg.Type, value any) bool {
 // long, and the library's cache of schemas keeps them after their table is gone.
 const partitionNamesBytesMax = schemaBytesMax / 4
 
+// partitionFieldsMax limits a spec. The library builds a map of all fields for each entry.
+const partitionFieldsMax = 256
+
 // CheckPartitionFields refuses a spec with long names, or with a struct, list or map as a source.
 // The library accepts such a source, and its PartitionType copies all of it for each field.
 func CheckPartitionFields(spec iceberg.PartitionSpec, schema *iceberg.Schema) error {
+	if n := spec.NumFields(); n > partitionFieldsMax {
+		return refused(fmt.Errorf("the partition spec has %d fields, and %d are the limit: use fewer", n, partitionFieldsMax))
+	}
 	nameBytes := 0
 	for _, f := range spec.Fields() {
 		if nameBytes += len(f.Name); nameBytes > partitionNamesBytesMax {

@@ -57,3 +57,13 @@ func TestLongPartitionNamesAreRefused(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestManyPartitionFieldsAreRefused(t *testing.T) {
+	var fields []iceberg.PartitionField
+	for i := range partitionFieldsMax + 1 {
+		fields = append(fields, iceberg.PartitionField{SourceIDs: []int{1}, FieldID: 1000 + i, Name: "p", Transform: iceberg.VoidTransform{}})
+		if err := CheckPartitionFields(iceberg.NewPartitionSpec(fields...), iceberg.NewSchema(0)); errors.Is(err, ErrRefused) != (i == partitionFieldsMax) {
+			t.Fatalf("%d fields: %v", i+1, err)
+		}
+	}
+}

@@ -33,6 +33,25 @@ type Manifest struct {
 	SnapshotID int64
 	// Entries must not be empty, and must be of files that were written with Spec.
 	Entries []ice.ManifestEntry
+	// Progress, if not nil, gets the file's size before each block of a large one. It may wait, and its
+	// error ends Encode.
+	Progress func(bytes int) error
+}
+
+// output collects a file that the library encodes.
+type output struct {
+	body     []byte
+	progress func(bytes int) error
+}
+
+func (o *output) Write(b []byte) (int, error) {
+	if o.progress != nil {
+		if err := o.progress(len(o.body) + len(b)); err != nil {
+			return 0, err
+		}
+	}
+	o.body = append(o.body, b...)
+	return len(b), nil
 }
 
 // Encode returns the file, and its entry for the manifest list.
@@ -51,9 +70,9 @@ func (m Manifest) encodeByLibrary() ([]byte, ice.ManifestFile, error) {
 	if len(m.Entries) > 0 && m.content() == ice.ManifestContentDeletes {
 		return m.encodeDeletes()
 	}
-	var body bytes.Buffer
-	listed, err := ice.WriteManifest(m.Location, &body, m.Version, m.Spec, m.Schema, m.SnapshotID, m.Entries)
-	return body.Bytes(), listed, err
+	out := output{progress: m.Progress}
+	listed, err := ice.WriteManifest(m.Location, &out, m.Version, m.Spec, m.Schema, m.SnapshotID, m.Entries)
+	return out.body, listed, err
 }
 
 // content says whether the manifest lists data files or delete files. It must have an entry.
@@ -69,8 +88,8 @@ func contentFor(f ice.DataFile) ice.ManifestContent {
 
 // encodeDeletes encodes a manifest of delete files.
 func (m Manifest) encodeDeletes() ([]byte, ice.ManifestFile, error) {
-	var body bytes.Buffer
-	w, err := ice.NewManifestWriter(m.Version, &body, m.Spec, m.Schema, m.SnapshotID, ice.WithManifestWriterContent(ice.ManifestContentDeletes))
+	out := output{progress: m.Progress}
+	w, err := ice.NewManifestWriter(m.Version, &out, m.Spec, m.Schema, m.SnapshotID, ice.WithManifestWriterContent(ice.ManifestContentDeletes))
 	for i := 0; err == nil && i < len(m.Entries); i++ {
 		switch e := m.Entries[i]; e.Status() {
 		case ice.EntryStatusADDED:
@@ -87,8 +106,8 @@ func (m Manifest) encodeDeletes() ([]byte, ice.ManifestFile, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	listed, err := w.ToManifestFile(m.Location, int64(body.Len()))
-	return body.Bytes(), listed, err
+	listed, err := w.ToManifestFile(m.Location, int64(len(out.body)))
+	return out.body, listed, err
 }
 
 // encodeSmall encodes a small manifest whose partition values are integers, dates or times. ok is
@@ -97,8 +116,7 @@ func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) 
 	if m.Version != smallVersion || len(m.Entries) == 0 || limitLibraryCache() != nil {
 		return nil, nil, false
 	}
-	partitions, ok := m.partitionRanges()
-	if !ok {
+	if slices.ContainsFunc(m.Spec.PartitionType(m.Schema).FieldList, func(f ice.NestedField) bool { return integerBytes(f.Type) == 0 }) {
 		return nil, nil, false
 	}
 	var block []byte
@@ -115,8 +133,9 @@ func (m Manifest) encodeSmall() (body []byte, listed ice.ManifestFile, ok bool) 
 			sequenceMin = n
 		}
 	}
+	partitions, ok := m.partitionRanges() // only now, because it copies the values of all entries
 	header, err := m.header()
-	if err != nil {
+	if !ok || err != nil {
 		return nil, nil, false
 	}
 	body = tablefile.PlainAvro(header, len(m.Entries), block)
@@ -174,9 +193,6 @@ func (m Manifest) partitionRanges() (ranges []ice.FieldSummary, ok bool) {
 	for _, field := range m.Spec.PartitionType(m.Schema).FieldList {
 		// A bound is a little-endian integer (specification, "Binary single-value serialization").
 		width := integerBytes(field.Type)
-		if width == 0 {
-			return nil, false
-		}
 		summary := ice.FieldSummary{ContainsNaN: new(false)}
 		var values []int64
 		for _, partition := range partitions {
