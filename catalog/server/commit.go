@@ -280,7 +280,9 @@ func amended(ctx context.Context, cfg *Config, old *entry, c tableChange, next t
 
 // apply returns the table after a change, or nil if that changes nothing.
 func apply(ctx context.Context, cfg *Config, old *entry, c tableChange) (table.Metadata, error) {
-	builder, err := table.MetadataBuilderFromBase(old.metadata, old.record.Metadata)
+	builder, err := inTurn(ctx, func() (*table.MetadataBuilder, error) {
+		return table.MetadataBuilderFromBase(old.metadata, old.record.Metadata)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("build on metadata of %s: %w", c.Ident, err)
 	}
@@ -299,9 +301,9 @@ func apply(ctx context.Context, cfg *Config, old *entry, c tableChange) (table.M
 	if c.routine() {
 		shortenMetadataLog(builder, old.metadata)
 	}
-	next, err := builder.Build()
+	next, err := buildInTurn(ctx, builder)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+		return nil, err
 	}
 	if _, err := cfg.key(next.Location()); err != nil {
 		return nil, err
@@ -315,6 +317,17 @@ func apply(ctx context.Context, cfg *Config, old *entry, c tableChange) (table.M
 		setUpdatedAt(next, old.metadata.LastUpdatedMillis())
 	}
 	return next, keepsRefs(old.metadata, next, c.Updates)
+}
+
+// buildInTurn takes a turn, because the library copies a snapshot's summary for each of its tags.
+func buildInTurn(ctx context.Context, builder *table.MetadataBuilder) (table.Metadata, error) {
+	return inTurn(ctx, func() (table.Metadata, error) {
+		m, err := builder.Build()
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+		}
+		return m, nil
+	})
 }
 
 // setUpdatedAt sets the time of the last change of metadata that have just been built. The library
@@ -372,9 +385,9 @@ func (s *Server) applyToNothing(ctx context.Context, c tableChange) (table.Metad
 	if err := applyAll(ctx, builder, inBuildOrder(c.Updates)); err != nil {
 		return nil, err
 	}
-	m, err := builder.Build()
+	m, err := buildInTurn(ctx, builder)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+		return nil, err
 	}
 	if m.Location() == "" {
 		location, err := s.locationPolicy.defaultLocation(ctx, c.Ident, m.TableUUID().String())
@@ -384,8 +397,8 @@ func (s *Server) applyToNothing(ctx context.Context, c tableChange) (table.Metad
 		if err := builder.SetLoc(location); err != nil {
 			return nil, err
 		}
-		if m, err = builder.Build(); err != nil {
-			return nil, fmt.Errorf("%w: %w", catalog.ErrInvalid, err)
+		if m, err = buildInTurn(ctx, builder); err != nil {
+			return nil, err
 		}
 	}
 	_, err = s.cfg.key(m.Location())

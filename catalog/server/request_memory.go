@@ -361,6 +361,14 @@ func (p *reservation) decodeInTurn(ctx context.Context, run func()) error {
 	return nil
 }
 
+// inTurn is decodeInTurn for the request of ctx, and for a step with a result.
+func inTurn[T any](ctx context.Context, step func() (T, error)) (result T, err error) {
+	if late := reservationOf(ctx).decodeInTurn(ctx, func() { result, err = step() }); late != nil {
+		return result, late
+	}
+	return result, err
+}
+
 func (p *reservation) endTurn() {
 	if p != nil {
 		p.turn.Release()

@@ -214,7 +214,7 @@ func (s *Server) commitView(ctx context.Context, ident catalog.Ident, c viewChan
 		if err != nil {
 			return nil, err
 		}
-		next, err := c.apply(old.metadata)
+		next, err := inTurn(ctx, func() (view.Metadata, error) { return c.apply(old.metadata) })
 		if err != nil || next == nil {
 			return old, err
 		}
