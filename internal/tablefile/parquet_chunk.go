@@ -292,7 +292,8 @@ func meterValues[T any](m *chunkMeter, chunk file.ColumnChunkReader, read func(i
 			n = 1 // each value is a new copy, and may be as large as the page
 		}
 		entries, decoded, err := read(n, values, def, rep)
-		if err != nil || entries == 0 {
+		// If the next page is invalid, read returns no error yet, and its next call would never end.
+		if err != nil || entries == 0 || chunk.Err() != nil {
 			return errors.Join(errPage, err, chunk.Err())
 		}
 		texts, next := int64(0), 0

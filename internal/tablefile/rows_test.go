@@ -424,3 +424,26 @@ func TestReadNeedsRoomForItsNextChunk(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondPageWithAWrongEncodingIsRefused(t *testing.T) {
+	number := pqschema.NewInt64Node("n", parquet.Repetitions.Required, 1)
+	root := pqschema.MustGroup(pqschema.NewGroupNode("table", parquet.Repetitions.Required, pqschema.FieldList{number}, -1))
+	var out bytes.Buffer
+	w := file.NewParquetWriter(&out, root, file.WithWriterProps(parquet.NewWriterProperties(
+		parquet.WithDictionaryDefault(false), parquet.WithStats(false), parquet.WithBatchSize(1), parquet.WithDataPageSize(1))))
+	column, err := w.AppendRowGroup().NextColumn()
+	if err == nil {
+		_, err = column.(*file.Int64ColumnChunkWriter).WriteBatch([]int64{1, 2}, nil, nil)
+	}
+	if err = errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	body, onePlainValue := out.Bytes(), []byte{0x2c, 0x15, 2, 0x15, 0}
+	if n, err := readRows(t, NewRows(t.Context(), Plan{BatchRows: BatchRowsMax}), Data, body); n != 2 || err != nil || bytes.Count(body, onePlainValue) != 2 {
+		t.Fatalf("the valid file has %d rows: %v", n, err)
+	}
+	body[bytes.LastIndex(body, onePlainValue)+len(onePlainValue)-1] = 2 * byte(parquet.Encodings.RLE)
+	if _, err := readRows(t, NewRows(t.Context(), Plan{BatchRows: BatchRowsMax}), Data, body); !errors.Is(err, ErrRefused) {
+		t.Errorf("got %v", err)
+	}
+}
