@@ -174,7 +174,7 @@ func (r *Rewriter) writeAny(ctx context.Context, part *scan.Part, spec *ice.Part
 	if err := translate.CheckSpec(meta.PartitionSpec(), meta.CurrentSchema()); err != nil {
 		return nil, fmt.Errorf("the table's partition spec cannot be used: %w", err)
 	}
-	if err := tablefile.CheckDefaults(meta.CurrentSchema().Fields()); err != nil {
+	if err := tablefile.CheckWritable(r.From.Metadata.CurrentSchema().Fields(), meta.CurrentSchema().Fields()); err != nil {
 		return nil, err
 	}
 	layout, err := icetable.SchemaToArrowSchema(r.From.Metadata.CurrentSchema(), nil, true, false)

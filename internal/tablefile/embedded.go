@@ -1,7 +1,10 @@
 package tablefile
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"math"
 	"regexp"
 
 	"github.com/apache/iceberg-go"
@@ -37,6 +40,40 @@ func CheckDefaults(fields []iceberg.NestedField) error {
 		for _, value := range []any{f.InitialDefault, f.WriteDefault} {
 			if value != nil && !safeDefault(f.Type, value) {
 				return refused(fmt.Errorf("a default of the column %.100q is no valid %s: replace the column", f.Name, f.Type))
+			}
+		}
+	}
+	return nil
+}
+
+// CheckWritable returns an error that wraps ErrRefused unless the library may write rows of the
+// fields from as rows of the fields into. It finds a field's type by id, but its values by name and
+// place. If these disagree, it casts any type to any other, and may panic in a goroutine of its
+// own.
+func CheckWritable(from, into []iceberg.NestedField) error {
+	have, want := map[int]int{}, map[int]int{}
+	if err := cmp.Or(addParents(have, from, math.MinInt), addParents(want, into, math.MinInt)); err != nil {
+		return err
+	}
+	for id, parent := range want {
+		if other, both := have[id]; both && other != parent {
+			return refused(errors.New("a column's id has moved to another struct: give the column a new id"))
+		}
+	}
+	return CheckDefaults(into)
+}
+
+// addParents maps the id of each field to that of the field around it.
+func addParents(parents map[int]int, fields []iceberg.NestedField, parent int) error {
+	names := map[string]bool{}
+	for _, f := range fields {
+		if _, repeated := parents[f.ID]; repeated || names[f.Name] {
+			return refused(fmt.Errorf("the column %.100q has the id or the name of another one: replace the column", f.Name))
+		}
+		parents[f.ID], names[f.Name] = parent, true
+		if t, nested := f.Type.(iceberg.NestedType); nested {
+			if err := addParents(parents, t.Fields(), f.ID); err != nil {
+				return err
 			}
 		}
 	}

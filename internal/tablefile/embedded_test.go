@@ -67,3 +67,28 @@ func TestManyPartitionFieldsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestAmbiguousColumnsAreNotWritten(t *testing.T) {
+	type fields = []iceberg.NestedField
+	column := func(id int, name string, inner ...iceberg.NestedField) iceberg.NestedField {
+		if inner == nil {
+			return iceberg.NestedField{ID: id, Name: name, Type: iceberg.PrimitiveTypes.Int64}
+		}
+		return iceberg.NestedField{ID: id, Name: name, Type: &iceberg.StructType{FieldList: inner}}
+	}
+	from := fields{column(1, "b"), column(2, "s", column(3, "b"))}
+	for name, c := range map[string]struct {
+		into fields
+		bad  bool
+	}{
+		"the same":        {into: from},
+		"renamed and new": {into: fields{column(1, "a"), column(4, "b")}},
+		"moved":           {into: fields{column(3, "a")}, bad: true},
+		"a repeated id":   {into: fields{column(-5, "a"), column(2, "s", column(-5, "b"))}, bad: true},
+		"a repeated name": {into: fields{column(1, "b"), column(4, "b")}, bad: true},
+	} {
+		if err := CheckWritable(from, c.into); errors.Is(err, ErrRefused) != c.bad {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
