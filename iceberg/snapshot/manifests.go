@@ -136,11 +136,54 @@ func (t *Table) merged(ctx context.Context, c *Change, have []ice.ManifestFile) 
 			entries = append(entries, ice.NewManifestEntry(ice.EntryStatusEXISTING, &id, &seq, e.FileSequenceNum(), e.DataFile()))
 		}
 	}
-	m, err := t.writeManifest(ctx, c.ID, *t.Spec, entries)
-	if err != nil {
-		return nil, err
+	merged, err := t.writePieces(ctx, c.ID, *t.Spec, entries, len(entries))
+	return append(merged, rest...), err
+}
+
+// pieceBytesMax limits the decompressed size of a new manifest. The smallest broker reads manifests
+// of 32 MiB.
+const pieceBytesMax = 24 << 20
+
+// writePieces writes the entries to manifests of at most filesMax files and pieceBytesMax.
+func (t *Table) writePieces(ctx context.Context, snapshot int64, spec ice.PartitionSpec, entries []ice.ManifestEntry, filesMax int,
+) (manifests []ice.ManifestFile, _ error) {
+	for len(entries) > 0 {
+		n := firstPiece(entries[:min(filesMax, len(entries))])
+		m, err := t.writeManifest(ctx, snapshot, spec, entries[:n])
+		if err != nil {
+			return nil, err
+		}
+		manifests, entries = append(manifests, m), entries[n:]
 	}
-	return append([]ice.ManifestFile{m}, rest...), nil
+	return manifests, nil
+}
+
+// firstPiece returns how many entries fit into pieceBytesMax, but at least one.
+func firstPiece(entries []ice.ManifestEntry) int {
+	bytes := 0
+	for i, e := range entries {
+		if bytes += encodedBytes(e.DataFile()); bytes > pieceBytesMax && i > 0 {
+			return i
+		}
+	}
+	return len(entries)
+}
+
+// encodedBytes estimates the size of a file's entry before compression.
+func encodedBytes(f ice.DataFile) int {
+	const fileBytes, columnBytes, valueBytes = 200, 30, 8
+	bytes := fileBytes + len(f.FilePath()) + columnBytes*len(f.ValueCounts())
+	for _, bounds := range []map[int][]byte{f.LowerBoundValues(), f.UpperBoundValues()} {
+		for _, bound := range bounds {
+			bytes += valueBytes + len(bound)
+		}
+	}
+	for _, value := range f.Partition() {
+		text, _ := value.(string)
+		binary, _ := value.([]byte)
+		bytes += valueBytes + len(text) + len(binary)
+	}
+	return bytes
 }
 
 func (t *Table) writeManifest(ctx context.Context, snapshot int64, spec ice.PartitionSpec, entries []ice.ManifestEntry) (ice.ManifestFile, error) {
@@ -277,13 +320,11 @@ func (t *Table) WriteManifests(ctx context.Context, snapshot int64, all []ice.Ma
 		if spec == nil {
 			return nil, fmt.Errorf("table %s has no partition spec %d, by which files were written", t.Ident, id)
 		}
-		for entries := range slices.Chunk(bySpec[id], manifestFilesMax) {
-			m, err := t.writeManifest(ctx, snapshot, *spec, entries)
-			if err != nil {
-				return nil, err
-			}
-			manifests = append(manifests, m)
+		pieces, err := t.writePieces(ctx, snapshot, *spec, bySpec[id], manifestFilesMax)
+		if err != nil {
+			return nil, err
 		}
+		manifests = append(manifests, pieces...)
 	}
 	return manifests, nil
 }

@@ -37,3 +37,18 @@ func TestSourcesOfPartitionFieldsAreCopiedOnce(t *testing.T) {
 		t.Errorf("%.0f allocations for %d fields", allocations, len(text))
 	}
 }
+
+// Eight readable manifests can merge into more than the broker reads, however small they are
+// stored.
+func TestLargeEntriesGoToSeveralManifests(t *testing.T) {
+	for boundBytes, want := range map[int]int{16: 8, 5 << 20: 4, pieceBytesMax: 1} {
+		b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, "s3://lake/a", ice.ParquetFile, nil, nil, nil, 1, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		file := b.LowerBoundValues(map[int][]byte{1: make([]byte, boundBytes)}).Build()
+		if n := firstPiece(AddedEntries(1, slices.Repeat([]ice.DataFile{file}, 8))); n != want {
+			t.Errorf("with bounds of %d bytes, the first manifest has %d files, want %d", boundBytes, n, want)
+		}
+	}
+}
