@@ -32,7 +32,7 @@ func (p *Partition) Append(r logio.AppendRequest) {
 	if !r.Internal {
 		p.takeSteps(r.Client, len(r.Batch))
 	}
-	p.mu.Lock()
+	p.lockForClient()
 	settings := p.settings
 	p.mu.Unlock()
 	b, queued, err := admit(r, &settings, p.cfg.Budget, p.nowMs())

@@ -14,7 +14,7 @@ func (p *Partition) takeSteps(c fair.Client, bytes int) {
 		return
 	}
 	now := p.nowMs()
-	p.mu.Lock()
+	p.lockForClient()
 	pause := time.Duration(now-p.clientStepMs) * time.Millisecond
 	p.clientStepMs = now
 	p.mu.Unlock()
@@ -22,11 +22,20 @@ func (p *Partition) takeSteps(c fair.Client, bytes int) {
 	// a wait ends early if the overload ends, or if the broker stops and hands its partitions over.
 	for left := multiraft.ProposalSteps(bytes, pause); left > 0; left-- {
 		p.cfg.Admit(c)
-		p.mu.Lock()
+		p.lockForClient()
 		leads := p.lead.Leading && !p.closed
 		p.mu.Unlock()
 		if !leads {
 			return
 		}
 	}
+}
+
+// lockForClient locks mu for a request. Thousands of them can wait, and the shard loop locks mu
+// several times for each append. So requests wait at the gate, and only one of them is ahead of
+// the loop.
+func (p *Partition) lockForClient() {
+	p.gate.Lock()
+	p.mu.Lock()
+	p.gate.Unlock()
 }

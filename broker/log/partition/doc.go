@@ -39,7 +39,7 @@
 //
 // Locks: Partition.mu guards the state. It is never held during a call to a disk, the bucket, Raft
 // or a callback, except Host.Unconfirmed, which only reads. Budget.mu may be locked while a
-// Partition.mu is held, but not the other way round.
+// Partition.mu is held, but not the other way round. Requests pass Partition.gate before mu.
 //
 // After a crash: entries are in the journal and in segments. The state at the group's mark is in
 // the mark itself and in the newest producer snapshot before it. Open reads these and the headers

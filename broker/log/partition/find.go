@@ -39,7 +39,7 @@ type search struct {
 // Find returns the first record that is not older than ts (ms since the Unix epoch), or the answer
 // for one of logio.Time….
 func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (logio.FoundOffset, error) {
-	p.mu.Lock()
+	p.lockForClient()
 	err := p.awaitReadable(ctx)
 	o, remote := p.offsets(), p.remote
 	p.mu.Unlock()
@@ -49,12 +49,12 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 	s := search{name: p.Name(), marks: o, end: o.End(iso), segments: p.segments, remote: remote, gather: p.gather, turns: p.cfg.Budget.searches,
 		inMemory: p.inMemory,
 		writtenEnd: func() record.Offset {
-			p.mu.Lock()
+			p.lockForClient()
 			defer p.mu.Unlock()
 			return p.stable.next
 		},
 		epochAt: func(at record.Offset) record.LeaderEpoch {
-			p.mu.Lock()
+			p.lockForClient()
 			defer p.mu.Unlock()
 			return p.live.epochs.at(at)
 		},
@@ -72,7 +72,7 @@ func (p *Partition) Find(ctx context.Context, ts int64, iso logio.Isolation) (lo
 // inMemory implements search.inMemory. It frees the mutex between pieces.
 func (p *Partition) inMemory(from, end record.Offset) (all [][]byte) {
 	for {
-		p.mu.Lock()
+		p.lockForClient()
 		if start := p.tail.start(p.live.next); start > from {
 			all, from = nil, start // the result must have no gap
 		}

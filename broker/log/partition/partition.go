@@ -21,6 +21,7 @@ type Partition struct {
 	segments *segment.Log
 	first    journal.CheckpointMark // StartMark; Index 0 if there is none
 
+	gate     sync.Mutex // see lockForClient
 	mu       sync.Mutex // guards what follows
 	settings topicconfig.Settings
 	remote   Remote
@@ -173,7 +174,7 @@ func (p *Partition) SetRemote(r Remote) {
 
 // bucket returns the reader of the archived part, nil without tiering.
 func (p *Partition) bucket() Remote {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.remote
 }
@@ -188,7 +189,7 @@ func (p *Partition) Leadership() multiraft.Leadership {
 // Offsets returns the marks of the log. If this replica does not lead, or does not know its high
 // watermark yet, it also returns an error, and the marks are only what this replica knows.
 func (p *Partition) Offsets() (logio.Offsets, error) {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.offsets(), p.readable(true)
 }
@@ -239,7 +240,7 @@ func (p *Partition) nowMs() int64 { return p.cfg.Now().UnixMilli() }
 // EpochEnd implements Kafka's OffsetForLeaderEpoch. With logio.ErrLeaseEnded it also returns the
 // result, which holds for a request that logio.AwaitOffsets has confirmed before.
 func (p *Partition) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	err := p.readable(true)
 	if err != nil && !errors.Is(err, logio.ErrLeaseEnded) {
@@ -252,7 +253,7 @@ func (p *Partition) EpochEnd(epoch record.LeaderEpoch) (logio.EpochEnd, error) {
 // leader changes. If they already can, or if this replica cannot serve them, it calls fn at once.
 // fn must not block. cancel removes the registration.
 func (p *Partition) Notify(iso logio.Isolation, after record.Offset, fn func()) (cancel func()) {
-	p.mu.Lock()
+	p.lockForClient()
 	if !p.following() && p.readable(false) != nil || p.offsets().End(iso) > after {
 		p.mu.Unlock()
 		fn()
@@ -262,7 +263,7 @@ func (p *Partition) Notify(iso logio.Isolation, after record.Offset, fn func()) 
 	p.watchers.add(w)
 	p.mu.Unlock()
 	return func() {
-		p.mu.Lock()
+		p.lockForClient()
 		defer p.mu.Unlock()
 		p.watchers.remove(w)
 	}

@@ -35,7 +35,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 	// gather does nothing for a request without room, so the offsets decide as well.
 	res.Cold = r.Bucket == logio.SkipBucket && len(g.batches) == 0 && (g.skipped || r.Offset < min(res.Offsets.LocalLogStart, g.limit))
 	if r.Isolation == logio.ReadCommitted && len(g.batches) > 0 {
-		p.mu.Lock()
+		p.lockForClient()
 		txns := transactions{aborted: p.live.producers.txns.aborted}
 		logStart := p.marks.logStart
 		p.mu.Unlock()
@@ -58,7 +58,7 @@ func (p *Partition) Read(ctx context.Context, r logio.ReadRequest) (logio.ReadRe
 
 // beginRead returns the offsets that a read reports, and an error if this replica cannot serve it.
 func (p *Partition) beginRead(ctx context.Context, r *logio.ReadRequest) (logio.ReadResult, error) {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	var err error
 	if !r.WithoutLease {
@@ -89,7 +89,7 @@ func (p *Partition) awaitReadable(ctx context.Context) error {
 	}
 	p.mu.Unlock()
 	confirmed := p.cfg.Host.AwaitMajority(ctx, p.cfg.ID, arrival)
-	p.mu.Lock()
+	p.lockForClient()
 	// The replica may lead a later term by now. If it is ready, it has all that the earlier one had.
 	if err = p.readable(true); confirmed && errors.Is(err, logio.ErrLeaseEnded) {
 		return nil
@@ -198,7 +198,7 @@ func (g *readState) one() bool { return g.minOne && len(g.batches) == 0 }
 // that needs more sends another request.
 func (p *Partition) gather(ctx context.Context, g *readState) error {
 	for g.at < g.limit && !g.full && (g.left > 0 || g.one()) {
-		p.mu.Lock()
+		p.lockForClient()
 		//	offset:   log start ... localStart ......... tail ............ end
 		//	read in:      bucket        segments here      memory
 		tail, local := p.tail.start(p.live.next), p.localStart
@@ -286,7 +286,7 @@ func (p *Partition) gatherLocal(ctx context.Context, g *readState, tail record.O
 
 // inBucket reports whether the bucket has the batch at an offset.
 func (p *Partition) inBucket(at record.Offset) bool {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.remote != nil && at < p.marks.archived
 }
@@ -294,7 +294,7 @@ func (p *Partition) inBucket(at record.Offset) bool {
 // checkEpochs compares the leader epochs of batches, which their CRCs do not cover, with the known
 // history. It returns how many batches at the front are right.
 func (p *Partition) checkEpochs(batches [][]byte) (int, error) {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.live.epochs.check(batches)
 }
@@ -316,7 +316,7 @@ func (p *Partition) soundEpochs(batches [][]byte) ([][]byte, error) {
 // anywhere. It must not be "offset out of range", unless retention has passed the offset in the
 // meantime: a consumer would skip the records.
 func (p *Partition) unreadable(at record.Offset, cause error) error {
-	p.mu.Lock()
+	p.lockForClient()
 	o := p.offsets()
 	p.mu.Unlock()
 	switch {
@@ -330,7 +330,7 @@ func (p *Partition) unreadable(at record.Offset, cause error) error {
 
 // trimmedPast reports whether the offset o is no longer on this disk.
 func (p *Partition) trimmedPast(o record.Offset) bool {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return o < p.localStart
 }
@@ -397,7 +397,7 @@ func (p *Partition) Batches(ctx context.Context, from, limit record.Offset, byte
 // reads use their buffers, which saves an allocation for each read from the disk. The batches must
 // not be used afterwards. After an error there is nothing to release. ahead may be nil.
 func (p *Partition) Borrow(ctx context.Context, from, limit record.Offset, bytesMax int, ahead *logio.ReadAhead) (_ [][]byte, release func(), err error) {
-	p.mu.Lock()
+	p.lockForClient()
 	o, closed := p.offsets(), p.closed
 	p.mu.Unlock()
 	if closed {

@@ -42,7 +42,7 @@ const (
 // are those of an append, since producers do not retry others. A leader that was replaced without
 // knowing it may return a guard: what it appends is never committed.
 func (p *Partition) Guard(producer int64, epoch int16, sequence int32) (id uint64, open bool, err error) {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	// If this batch is refused later on, the producer's next ones must not be accepted before it
 	// (firsts).
@@ -160,7 +160,7 @@ func EncodeMarker(m logio.Marker, nowMs int64) (record.Batch, error) {
 
 // Producers returns the producers that the partition knows, ordered by id.
 func (p *Partition) Producers() ([]logio.ProducerState, error) {
-	p.mu.Lock()
+	p.lockForClient()
 	if err := p.readable(true); err != nil {
 		p.mu.Unlock()
 		return nil, err
