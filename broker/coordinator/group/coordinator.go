@@ -150,13 +150,13 @@ func (c *Coordinator) Do(ctx context.Context, cl Client, req kmsg.Request) (kmsg
 func (c *Coordinator) list(cl Client, req *kmsg.ListGroupsRequest, done func(kmsg.Response)) {
 	r := req.ResponseKind().(*kmsg.ListGroupsResponse)
 	states, types := newFilter(req.StatesFilter), newFilter(req.TypesFilter)
-	c.Each(func(k *core) {
+	c.Each(cl.timed(func(k *core) {
 		if k.loading {
 			r.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 			return
 		}
 		r.Groups = append(r.Groups, k.list(states, types)...)
-	})
+	}))
 	if r.ErrorCode != 0 {
 		r.Groups = nil // clients would take half a list for the whole
 	}

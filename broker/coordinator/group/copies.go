@@ -242,7 +242,7 @@ func (c *Coordinator) Uncommitted(ctx context.Context, cl Client, req *kmsg.Offs
 				}
 			}
 			if len(places) > 0 && len(ask.Group) <= idBytesMax && cl.may(auth.Describe, auth.Group, ask.Group) {
-				c.With(ask.Group, func(k *core) { addUncommitted(found, k.groups[ask.Group], places) })
+				c.With(ask.Group, cl.timed(func(k *core) { addUncommitted(found, k.groups[ask.Group], places) }))
 			}
 		}
 	})

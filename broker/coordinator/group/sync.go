@@ -248,7 +248,7 @@ func (c *Coordinator) leave(now time.Time, cl Client, req *kmsg.LeaveGroupReques
 	}
 	c.with(cl, auth.Read, req.Group, next)
 	for !answered {
-		c.With(req.Group, next)
+		c.With(req.Group, cl.timed(next))
 	}
 }
 
