@@ -19,8 +19,9 @@ const (
 	longRound, roundsMax, fewConnections = 400 * time.Millisecond, 16, 16
 	// A SharedLoad becomes urgent after urgentAfter, and stays so for urgentLasts after each piece.
 	// Meanwhile urgentRound replaces congestedAfter and longRound. A round takes that long with about
-	// three runnable goroutines for each processor.
-	urgentAfter, urgentLasts, urgentRound = 2 * time.Second, 2 * time.Second, 30 * time.Millisecond
+	// three runnable goroutines for each processor. That can slow honest producers, too. So ordinary
+	// loads must stay below urgentAfter: one of 400,000 offsets takes 4 s.
+	urgentAfter, urgentLasts, urgentRound = 5 * time.Second, 2 * time.Second, 30 * time.Millisecond
 )
 
 // urgentUntil belongs to the process, as Go's scheduler does. It is nil before the first urgent
