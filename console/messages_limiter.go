@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"tidewater/internal/clientnet"
 	"tidewater/internal/limit/fair"
 )
 
@@ -33,7 +34,8 @@ func newMessageLimiters(own *fair.Capped) messageLimiters {
 // person returns the name under which the visitor takes turns.
 func (v *pageRequest) person() fair.Client {
 	if v.session == nil || v.session.User == "" {
-		return fair.Client{User: string(v.who.Principal) + " at " + v.from.String()} // people without names differ only by address
+		// People without names differ only by address.
+		return fair.Client{User: string(v.who.Principal) + " at " + clientnet.Of(v.from).String()}
 	}
 	return fair.Client{User: string(v.who.Principal)}
 }

@@ -107,7 +107,7 @@ func (e *Encoder) Encode(ctx context.Context, j JSON) ([]byte, error) {
 		return nil, err
 	}
 	defer done()
-	return e.withSchema(ctx, j)
+	return e.withSchema(fair.WithClient(ctx, limits.ClientOf(e.who)), j)
 }
 
 func (e *Encoder) withSchema(ctx context.Context, j JSON) ([]byte, error) {
