@@ -177,15 +177,38 @@ func (s *Server) readFolders(ctx context.Context, last folderMap) error {
 }
 
 // OtherFolders returns the folders of all tables but one, for tablefs.Folder. It may lack what
-// other servers have changed within knownFoldersFor, and during the reading before that.
+// other servers have changed within knownFoldersFor, and during the reading before that. Commits
+// wait for the caller, and another user's tables can make a reading long. So OtherFolders returns
+// catalog.ErrUnavailable after readingWaitMax, while the reading goes on.
 func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]string, error) {
 	k, own := &s.known, s.tableSeries(except).dir
-	if err := s.refreshFolders(ctx); err != nil {
+	refresh := s.refreshFoldersOrGiveUp
+	if s.cfg.Concurrent == nil { // such a server starts no goroutines
+		refresh = s.refreshFolders
+	}
+	if err := refresh(ctx); err != nil {
 		return nil, err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.folders.except(own), nil
+}
+
+func (s *Server) refreshFoldersOrGiveUp(ctx context.Context) error {
+	brief, stop := context.WithTimeout(ctx, readingWaitMax)
+	defer stop()
+	begun, err := s.known.begin(brief, s.cfg.Now)
+	if begun != nil {
+		select {
+		case err = <-s.readFoldersAlone(begun.last):
+		case <-brief.Done():
+			err = brief.Err()
+		}
+	}
+	if err != nil && brief.Err() != nil && ctx.Err() == nil {
+		return fmt.Errorf("%w: it is still reading the folders of all tables", catalog.ErrUnavailable)
+	}
+	return err
 }
 
 // refreshFolders reads the folders of all tables, if the last reading is too old.
@@ -230,23 +253,28 @@ func (s *Server) refreshFoldersBriefly(ctx context.Context) error {
 	if begun.recent {
 		enough = time.After(readingWaitMax)
 	}
-	ended := make(chan error, 1)
-	go func() {
-		ctx, stop := context.WithTimeout(context.Background(), readingTimeMax)
-		defer stop()
-		err := s.readFolders(ctx, begun.last)
-		if ended <- err; err != nil {
-			s.cfg.Log.Warn("failed to read the folders of all tables", "error", err)
-		}
-	}()
 	select {
-	case err := <-ended:
+	case err := <-s.readFoldersAlone(begun.last):
 		return err
 	case <-enough:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// readFoldersAlone is readFolders on a goroutine that no caller can end.
+func (s *Server) readFoldersAlone(last folderMap) <-chan error {
+	ended := make(chan error, 1)
+	go func() {
+		ctx, stop := context.WithTimeout(context.Background(), readingTimeMax)
+		defer stop()
+		err := s.readFolders(ctx, last)
+		if ended <- err; err != nil {
+			s.cfg.Log.Warn("failed to read the folders of all tables", "error", err)
+		}
+	}()
+	return ended
 }
 
 // overlapping returns where the pointers are of the other tables whose folders overlap with one.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	ice "github.com/apache/iceberg-go"
@@ -21,6 +22,7 @@ import (
 	"tidewater/catalog/server"
 	"tidewater/catalog/vend"
 	panics "tidewater/internal/guard"
+	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
 )
 
@@ -602,4 +604,22 @@ func TestPanicFailsOnlyThePurgeOfItsTable(t *testing.T) {
 	if n, err := s.Purge(t.Context(), hour); n != 1 || err == nil {
 		t.Errorf("purged %d tables: %v", n, err)
 	}
+}
+
+// A committer asks for the folders in the job that its table's readers wait for.
+func TestOtherFoldersDoesNotWaitForASlowReading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, answer := newLake(t), make(chan struct{})
+		s := open(t, l.store, func(c *server.Config) { c.Concurrent = parallel.AtMost(2) })
+		l.store.Rule = func(objstore.Call) objstore.Effect { <-answer; return objstore.Effect{} }
+		for range 2 { // the first call begins the reading
+			if _, err := s.OtherFolders(t.Context(), catalog.Ident{}); !errors.Is(err, catalog.ErrUnavailable) {
+				t.Errorf("during the reading: %v", err)
+			}
+		}
+		close(answer)
+		if _, err := s.OtherFolders(t.Context(), catalog.Ident{}); err != nil {
+			t.Errorf("after the reading: %v", err)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"context"
 	"testing"
 
 	icetable "github.com/apache/iceberg-go/table"
@@ -75,6 +76,26 @@ func TestExpirySparesATableInTheSameFolder(t *testing.T) {
 	if _, err := w.tables().CreateTable(t.Context(), other); err != nil {
 		t.Fatal(err)
 	}
+	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
+	if err := c.maintainer.Expire(t.Context()); err != nil || c.tables.Main.Meta.SnapshotByID(first.SnapshotID) != nil {
+		t.Fatalf("the snapshot did not expire: %v", err)
+	}
+	if _, err := w.fs().Read(t.Context(), first.ManifestList); err != nil {
+		t.Errorf("the manifest list: %v", err)
+	}
+}
+
+// The catalog is still reading the folders of all tables. The round must not fail for that.
+func TestExpiryLeavesFilesWhileOtherFoldersAreUnknown(t *testing.T) {
+	w := newWorld(t, 1, false)
+	w.real = true
+	c := w.committer()
+	c.cfg.Maintain.OtherFolders = func(context.Context, catalog.Ident) ([]string, error) { return nil, catalog.ErrUnavailable }
+	for range expireBatch + 2 {
+		w.parts[0].AppendValues("x")
+		w.drain(c)
+	}
+	first := icetable.AncestorsOf(snapshot.Head(c.tables.Main.Meta), c.tables.Main.Meta.SnapshotByID)[expireBatch]
 	c.cfg.Maintain.SnapshotsMin, c.cfg.Maintain.SnapshotsMax = 1, 1
 	if err := c.maintainer.Expire(t.Context()); err != nil || c.tables.Main.Meta.SnapshotByID(first.SnapshotID) != nil {
 		t.Fatalf("the snapshot did not expire: %v", err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"tidewater/catalog"
 	"tidewater/iceberg/deviation"
 	"tidewater/iceberg/history"
 	"tidewater/iceberg/maintain"
@@ -60,7 +61,7 @@ func (l *Loop) runUpkeep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case notReady:
+	case notReady, errors.Is(err, catalog.ErrUnavailable):
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceFirst), pause: l.upkeep.pause}
 	case cleaned.More, cleaned.Waiting > int64(l.c.maintainer.UnusedFiles()): // not all orphans have a note
 		l.upkeep = upkeepSchedule{due: l.c.cfg.Now().Add(maintenanceSecond), pause: maintenanceSecond}

@@ -103,7 +103,9 @@ func (mt *Maintainer) remove(ctx context.Context, t *snapshot.Table, x expiry) e
 	// A user may have registered this table's metadata under a second name, which still needs the
 	// files.
 	if len(unused) > 0 && mt.cfg.OtherFolders != nil {
-		if folder.Others, err = mt.cfg.OtherFolders(ctx, t.Ident); err != nil {
+		if folder.Others, err = mt.cfg.OtherFolders(ctx, t.Ident); errors.Is(err, catalog.ErrUnavailable) {
+			return nil // the files become orphans
+		} else if err != nil {
 			return err
 		}
 	}
