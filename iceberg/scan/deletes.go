@@ -56,12 +56,23 @@ func (r *partReader) deletes(ctx context.Context, p *Part) (*deleteFilter, error
 const joinedPositionsMax = 1 << 20
 
 // addVector adds a deletion vector to those of the same data file. The specification allows only
-// one, but engines have written more. A large union takes minutes, and cannot be cancelled.
+// one, but engines have written more. The caller must not use vector afterwards.
 func addVector(to, vector *dv.RoaringPositionBitmap) error {
-	if !to.IsEmpty() && to.Cardinality()+vector.Cardinality() > joinedPositionsMax {
+	if to.IsEmpty() { // it can still have empty runs
+		*to = *vector
+		return nil
+	}
+	if to.Cardinality()+vector.Cardinality() > joinedPositionsMax {
 		return fmt.Errorf("%w: its data file has several deletion vectors, with over %d positions", tablefile.ErrRefused, joinedPositionsMax)
 	}
-	to.Or(vector)
+	// The library's union copies a list of runs for each position, which can take minutes.
+	joined := dv.NewRoaringPositionBitmap()
+	for _, one := range []*dv.RoaringPositionBitmap{to, vector} {
+		for position := range one.Positions() {
+			joined.Set(position)
+		}
+	}
+	*to = *joined
 	return nil
 }
 
