@@ -230,7 +230,7 @@ func (m *Moves) Describe() []logio.LogDir {
 	ps.mu.RLock()
 	// Halted replicas are in no list of open ones. Dirs knows where their files are.
 	for id, a := range ps.haltedMoves {
-		if d := ps.dirs.of(id); d != nil && ps.byID[id] == nil {
+		if d := ps.dirs.of(id); d != nil && ps.find(id) == nil {
 			at(d).Sizes[id] = a.h.LocalBytes()
 		}
 	}
@@ -486,7 +486,7 @@ func (ps *Set) settleMoves(v *cluster.View) error {
 	for id, a := range ps.haltedMoves {
 		if a.over {
 			delete(ps.haltedMoves, id)
-			if ps.byID[id] == nil {
+			if ps.find(id) == nil {
 				over = append(over, a)
 			}
 		}

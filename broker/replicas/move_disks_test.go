@@ -523,7 +523,9 @@ func TestRestartKeepsAMoveThatWasCanceledOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	moves := newMoves(&Set{dirs: w.dirs, byID: map[record.PartitionID]*Replica{movedID: w.h}})
+	set := &Set{dirs: w.dirs}
+	set.byID.Store(movedID, w.h)
+	moves := newMoves(set)
 	note := func() {
 		for _, mv := range moves.list() {
 			moves.writeArrival(mv)

@@ -21,7 +21,7 @@ type scrubbedDisk struct {
 }
 
 func newScrubbedDisk(t *testing.T) *scrubbedDisk {
-	s := &scrubbedDisk{set: &Set{cfg: Config{Log: slog.New(slog.DiscardHandler)}, byID: map[record.PartitionID]*Replica{}}}
+	s := &scrubbedDisk{set: &Set{cfg: Config{Log: slog.New(slog.DiscardHandler)}}}
 	w, err := openDisks(t, [2]*disk.Mem{disk.NewMem(1 << 30), disk.NewMem(1 << 30)}, func(c disk.Call) {
 		if strings.HasSuffix(c.Name, ".segment") {
 			s.read.Store(c.Name, true)
@@ -35,7 +35,8 @@ func newScrubbedDisk(t *testing.T) *scrubbedDisk {
 		if err := w.startIn(w.h.on, id, fmt.Sprint(movedFolder, n)); err != nil {
 			t.Fatal(err)
 		}
-		s.set.byID[id], w.acked = w.h, nil
+		s.set.byID.Store(id, w.h)
+		w.acked = nil
 		for range scrubbedSegments {
 			w.more(2)
 			if err := w.h.WriteSegments(t.Context(), true); err != nil {

@@ -168,8 +168,10 @@ type Set struct {
 	// again: Sync has to run although the view has not changed.
 	again atomic.Bool
 
-	mu   sync.RWMutex // guards what follows
-	byID map[record.PartitionID]*Replica
+	mu sync.RWMutex // guards what follows
+	// byID has each open *Replica. Only its changes need mu. If requests locked it, each change would
+	// wait until all busy connections have run.
+	byID sync.Map
 	// haltedMoves are replicas that were halted to move to another directory, until the move has ended.
 	haltedMoves map[record.PartitionID]*haltedMove
 	// copied is the partition whose replica is being copied to another directory, the zero id if
@@ -191,9 +193,9 @@ const (
 func New(cfg Config) *Set {
 	ps := &Set{
 		cfg: cfg, dirs: cfg.Dirs, files: newSegmentCache(cfg.Memory),
-		Budget: newBudget(cfg.Memory),
-		Leads:  NewLeaderships(),
-		byID:   map[record.PartitionID]*Replica{}, haltedMoves: map[record.PartitionID]*haltedMove{}, leaving: map[record.PartitionID]*Replica{},
+		Budget:      newBudget(cfg.Memory),
+		Leads:       NewLeaderships(),
+		haltedMoves: map[record.PartitionID]*haltedMove{}, leaving: map[record.PartitionID]*Replica{},
 	}
 	ps.followers.behind = map[follower]followerProgress{}
 	ps.Moves = newMoves(ps)
@@ -295,13 +297,18 @@ func (ps *Set) Leader(id record.PartitionID) (int32, record.LeaderEpoch) {
 
 // Get returns the open replica of a partition.
 func (ps *Set) Get(id record.PartitionID) (*Replica, error) {
-	ps.mu.RLock()
-	defer ps.mu.RUnlock()
-	h := ps.byID[id]
+	h := ps.find(id)
 	if h == nil {
 		return nil, fmt.Errorf("%w: %s", logio.ErrUnknownPartition, id)
 	}
 	return h, nil
+}
+
+// find returns nil unless the partition has an open replica.
+func (ps *Set) find(id record.PartitionID) *Replica {
+	found, _ := ps.byID.Load(id)
+	h, _ := found.(*Replica)
+	return h
 }
 
 // All returns the open replicas ordered by id. The list is shared, so callers must not change it.
@@ -311,9 +318,9 @@ func (ps *Set) All() []*Replica {
 	if ps.sorted != nil {
 		return ps.sorted
 	}
-	list := make([]*Replica, 0, len(ps.byID))
-	for _, h := range ps.byID {
-		list = append(list, h)
+	list := []*Replica{}
+	for _, h := range ps.byID.Range {
+		list = append(list, h.(*Replica))
 	}
 	slices.SortFunc(list, func(a, b *Replica) int { return a.ID().Compare(b.ID()) })
 	ps.sorted = list
@@ -335,10 +342,10 @@ func (ps *Set) put(id record.PartitionID, h *Replica) {
 	defer ps.mu.Unlock()
 	ps.sorted = nil
 	if h == nil {
-		delete(ps.byID, id)
+		ps.byID.Delete(id)
 		return
 	}
-	ps.byID[id] = h
+	ps.byID.Store(id, h)
 	h.on.later.add(h) // its active segment may be old enough to be sealed
 }
 

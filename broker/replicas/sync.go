@@ -99,7 +99,7 @@ func (r *missingReplica) partition() record.PartitionID {
 func (ps *Set) compare(v *cluster.View, t *cluster.Topic, number int32, s topicconfig.Settings) (r missingReplica, missing bool, err error) {
 	id := record.PartitionID{Topic: t.ID, Partition: number}
 	ps.mu.RLock()
-	h, a := ps.byID[id], ps.haltedMoves[id]
+	h, a := ps.find(id), ps.haltedMoves[id]
 	// gone: halted, and not free to be opened again. copied: still running, with a copy under way.
 	gone, copied := a != nil && !a.openable, a == nil && ps.copied == id
 	ps.mu.RUnlock()

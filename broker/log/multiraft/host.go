@@ -32,12 +32,15 @@ type Host struct {
 	restWG  sync.WaitGroup
 	once    sync.Once
 
+	// live has the *lease of each running group, which is nil while the group is being started. Each
+	// request reads it, so a shard's loop would wait long for a lock.
+	live sync.Map
+
 	mu sync.RWMutex // guards the fields below
 	// known are the groups that the journal has and that do not run. halted are those of them that ran
 	// in this process before.
 	known  map[record.PartitionID]*journal.Group
 	halted map[record.PartitionID]*HaltedReplica
-	live   map[record.PartitionID]*lease // running groups; nil while one is being started
 }
 
 // shardLoop is one shard with its queue.
@@ -63,7 +66,7 @@ func Open(cfg Config) (*Host, error) {
 	}
 	known := cfg.takeRecovered()
 	h := &Host{cfg: cfg, known: known, halted: map[record.PartitionID]*HaltedReplica{},
-		live: map[record.PartitionID]*lease{}, closing: make(chan struct{}), opened: time.Now()}
+		closing: make(chan struct{}), opened: time.Now()}
 	h.clock.Store(h.now())
 	h.state.now = h.now
 	h.state.gone = h.forget
@@ -133,7 +136,7 @@ func (h *Host) start(s *shard, gc *GroupConfig) error {
 	// during the start, which calls the state machine.
 	h.mu.Lock()
 	known := h.known[gc.ID]
-	h.live[gc.ID] = nil
+	h.live.Store(gc.ID, (*lease)(nil))
 	started := *gc
 	started.halted = h.halted[gc.ID]
 	h.mu.Unlock()
@@ -141,9 +144,9 @@ func (h *Host) start(s *shard, gc *GroupConfig) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if g := s.groups[gc.ID]; g != nil {
-		h.live[gc.ID] = g.lease
+		h.live.Store(gc.ID, g.lease)
 	} else {
-		delete(h.live, gc.ID)
+		h.live.Delete(gc.ID)
 	}
 	if err == nil {
 		delete(h.known, gc.ID)
@@ -212,10 +215,13 @@ func (h *Host) Remove(id record.PartitionID) error {
 	})
 }
 
-func (h *Host) forget(id record.PartitionID) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	delete(h.live, id)
+func (h *Host) forget(id record.PartitionID) { h.live.Delete(id) }
+
+// leaseOf returns nil unless the group runs.
+func (h *Host) leaseOf(id record.PartitionID) *lease {
+	found, _ := h.live.Load(id)
+	l, _ := found.(*lease)
+	return l
 }
 
 // Do runs task on the loop of the group's shard, after the earlier tasks of this caller. An
@@ -229,10 +235,7 @@ func (h *Host) Do(id record.PartitionID, task func(*Group)) error {
 // DoWithin is Do with another limit on the wait. Tasks and state machines must not wait longer than
 // Do does.
 func (h *Host) DoWithin(id record.PartitionID, wait time.Duration, task func(*Group)) error {
-	h.mu.RLock()
-	_, ok := h.live[id]
-	h.mu.RUnlock()
-	if !ok {
+	if _, ok := h.live.Load(id); !ok {
 		return fmt.Errorf("%w: group %s", ErrStopped, id)
 	}
 	if err := h.loop(id).inbox.put(item{nodeTask: nodeTask{id: id, task: task}}, wait); err != nil {

@@ -29,9 +29,7 @@ const awaitEvery, awaitGrowth = 5 * time.Millisecond, 16
 // If so, a Ready leader may serve a request of that time although it is Unconfirmed. AwaitMajority
 // waits while the replica leads, until wait has passed since arrived or ctx ends.
 func (h *Host) AwaitMajority(ctx context.Context, id record.PartitionID, arrived time.Time, wait time.Duration) bool {
-	h.mu.RLock()
-	l := h.live[id]
-	h.mu.RUnlock()
+	l := h.leaseOf(id)
 	for l != nil {
 		answered := l.answered.Load()
 		if answered == notLeading {

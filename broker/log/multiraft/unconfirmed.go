@@ -68,9 +68,7 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if _, alone := h.cfg.Transport.(noTransport); alone {
 		return false
 	}
-	h.mu.RLock()
-	l := h.live[id]
-	h.mu.RUnlock()
+	l := h.leaseOf(id)
 	if l != nil && l.single.Load() {
 		return false
 	}

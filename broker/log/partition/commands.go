@@ -108,7 +108,7 @@ func (p *Partition) Trim(ctx context.Context, before record.Offset) (record.Offs
 	if err := p.commit(ctx, command{kind: setLogStart, logStart: before}); err != nil {
 		return -1, err
 	}
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.marks.logStart, nil
 }

@@ -114,7 +114,7 @@ func (p *Partition) endAnew() {
 }
 
 func (p *Partition) isClosed() bool {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.closed
 }

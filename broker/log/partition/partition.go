@@ -181,7 +181,7 @@ func (p *Partition) bucket() Remote {
 
 // Leadership returns what the group last reported.
 func (p *Partition) Leadership() multiraft.Leadership {
-	p.mu.Lock()
+	p.lockForClient()
 	defer p.mu.Unlock()
 	return p.lead
 }
@@ -304,7 +304,7 @@ func (p *Partition) forget(next record.Offset) {
 // Usable returns why the replica cannot be used any more, nil if it can: it stopped, or its
 // segments failed.
 func (p *Partition) Usable() error {
-	p.mu.Lock()
+	p.lockForClient()
 	stopped := p.stopped
 	p.mu.Unlock()
 	if err := p.segments.Dead(); stopped == nil && err != nil {
