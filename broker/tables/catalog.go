@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 
 	"tidewater/broker/auditlog"
 	"tidewater/broker/cluster"
+	"tidewater/broker/replicas/datadir"
 	"tidewater/broker/tables/catalogauth"
 	"tidewater/catalog"
 	"tidewater/catalog/external"
@@ -50,6 +53,7 @@ func (t *Tables) openCatalog(p *openedWarehouse) (*server.Server, error) {
 		cfg.Access, cfg.Key = catalogauth.New(security), security.Key
 		cfg.Secured, cfg.MoreProperties = true, p.Engines.Settings.CatalogTableProperties
 	}
+	t.keepFolders(&cfg)
 	cfg.TopicOf, cfg.Amend = t.ownerNameOf, t.keepForRestore
 	cfg.Admit, cfg.Log = auditlog.AdmitHTTP, t.cfg.Log
 	if !t.readOnly {
@@ -82,6 +86,24 @@ func (t *Tables) keepForRestore(ident catalog.Ident, before, after icetable.Meta
 		return nil
 	}
 	return history.KeepBeforeChange(ident, Ident(topic.Name, s.Iceberg.Namespace), before, after, uint64(t.cfg.Layout.Incarnation), time.Now())
+}
+
+// keepFolders lets the catalog keep its reading of all tables' folders in the data directory.
+func (t *Tables) keepFolders(cfg *server.Config) {
+	dir := t.cfg.Keys
+	if dir.Dir == "" || dir.Room == nil {
+		return
+	}
+	path := filepath.Join(dir.Dir, datadir.FoldersFile)
+	cfg.SavedFolders, _ = os.ReadFile(path) // it is only a cache
+	cfg.SaveFolders = func(encoded []byte) {
+		if !dir.Room(int64(len(encoded))) {
+			return
+		}
+		if err := datadir.WriteFile(path, encoded); err != nil {
+			t.cfg.Log.Warn("failed to save the folders of all tables", "error", err)
+		}
+	}
 }
 
 // catalogConfig configures the catalog of a cluster's incarnation.

@@ -80,6 +80,10 @@ type Config struct {
 	// KeepOldMetadata makes commits delete no metadata file, whatever the table's properties say. To
 	// delete one, the server has to load all other tables.
 	KeepOldMetadata bool
+	// SaveFolders, if not nil, stores a reading of all tables' folders on this machine. SavedFolders is
+	// the last one that it got before the start, or nil. They only shorten waits.
+	SaveFolders  func([]byte)
+	SavedFolders []byte
 	// Access checks the rights of HTTP clients. nil allows everything.
 	Access Access
 	// Secured says that clients do not trust each other. The server then limits the properties and the

@@ -291,7 +291,7 @@ func (s *Server) ownFolder(ctx context.Context, ident catalog.Ident, location st
 		return "", fmt.Errorf("%w: its location %.300s is not named like the folders that the catalog chooses; "+
 			"create the table without a location, or give the engine a key of its own", errNoFolder, location)
 	}
-	if err := s.refreshFoldersBriefly(ctx); err != nil {
+	if err := s.refreshUnlessSaved(ctx); err != nil {
 		return "", err
 	}
 	// The reading may be minutes old, and have this table under its name before a rename.

@@ -381,3 +381,51 @@ func TestAccessDoesNotWaitForALongListing(t *testing.T) {
 		t.Error("the catalog was never listed")
 	}
 }
+
+// After a restart, another user's tables make the first reading of all folders long.
+func TestAccessUsesTheSavedFoldersMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, saved, answer := mem(), []byte(nil), make(chan struct{})
+		defer close(answer)
+		admin, made := setup(t, store)
+		start := func(store objstore.Store) *server.Server {
+			return open(t, store, func(c *server.Config) {
+				c.Access = guard{secret: "x", allowed: func(right server.Right, _ server.Target) bool { return right == server.Read }}
+				c.Signer, _ = vend.NewSigner(vend.SignerConfig{Bucket: objstore.Config{Bucket: "tidewater", AccessKey: "k", SecretKey: "s"}, Now: time.Now})
+				c.SavedFolders, c.SaveFolders = saved, func(b []byte) { saved = b }
+			})
+		}
+		slow := slowRoot{Store: store, answer: answer}
+		for _, shared := range []bool{false, true} {
+			if shared {
+				expect(t, admin, 200, "POST "+tablesOfN, tableAt("twin", strings.TrimPrefix(made.Metadata.Location(), "s3://tidewater/"), false))
+			}
+			if err := start(store).PrepareDelegation(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := start(slow).OwnFolder(t.Context(), "t", made.Metadata.Location()); (err != nil) != shared {
+				t.Errorf("with a second table in the folder (%v): %v", shared, err)
+			}
+		}
+		<-time.After(2 * time.Hour)
+		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+		defer stop()
+		if _, err := start(slow).OwnFolder(ctx, "t", made.Metadata.Location()); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("with an old reading: %v", err)
+		}
+	})
+}
+
+// slowRoot delays the lists of a whole catalog until answer is closed.
+type slowRoot struct {
+	objstore.Store
+	answer chan struct{}
+}
+
+func (s slowRoot) List(ctx context.Context, prefix, after string, limit int) (objstore.Page, error) {
+	if strings.Count(prefix, "/") <= 2 {
+		<-s.answer
+		return objstore.Page{}, objstore.ErrUnavailable
+	}
+	return s.Store.List(ctx, prefix, after, limit)
+}

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 
+	"tidewater/catalog"
 	"tidewater/internal/limit/fair"
 )
 
@@ -37,3 +38,8 @@ func (s *Server) LimitNames(bytes int64) { s.known.bytesMax = bytes }
 
 // OverfillNames has the names take twice their limit, as after moves to long folders.
 func (s *Server) OverfillNames() { s.known.bytes = 2 * s.known.bytesMax }
+
+// OwnFolder is ownFolder for a table in the namespace n.
+func (s *Server) OwnFolder(ctx context.Context, name, location string) (string, error) {
+	return s.ownFolder(ctx, catalog.Ident{Namespace: catalog.Namespace{"n"}, Name: name}, location)
+}

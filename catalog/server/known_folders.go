@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tidewater/catalog"
@@ -41,6 +42,9 @@ type knownFolders struct {
 	// partial has what readings found that failed since then. A large catalog may take longer to read
 	// than a request has.
 	partial folderMap
+	// saved is the last reading before the start, until there is a new one (saved_folders.go).
+	saved   folderMap
+	savedAt time.Time
 	// reading is closed when the running reading ends, and nil without one. written has the pointers
 	// that this server has written since that reading began.
 	reading chan struct{}
@@ -50,6 +54,8 @@ type knownFolders struct {
 	// bytesMax is constant: see admitName.
 	bytesMax int64
 	last     fair.LastPart // of bytesMax
+	// postponed counts the deletions of old metadata files that wait for a reading.
+	postponed atomic.Int32
 }
 
 // nameBytes estimates the memory for a name in a folderMap. A commit can move a table to a folder
@@ -101,7 +107,7 @@ func (k *knownFolders) update(dir string, r record, folder string) {
 	if r.Number == 1 {
 		k.bytes += nameBytes(dir, folder)
 	}
-	for _, folders := range []folderMap{k.folders, k.written} {
+	for _, folders := range []folderMap{k.folders, k.written, k.saved} {
 		if folders != nil {
 			folders[dir] = known
 		}
@@ -164,6 +170,7 @@ func (s *Server) readFolders(ctx context.Context, last folderMap) error {
 	defer k.mu.Unlock()
 	if err == nil {
 		maps.Copy(all, k.written) // the reading may have passed these tables before
+		k.saved = nil
 		k.read, k.folders, k.partial, k.bytes = s.cfg.Now(), all, nil, int64(namespaces)*namespaceNameBytes
 		for dir, known := range all {
 			k.bytes += nameBytes(dir, known.folder)
@@ -194,6 +201,8 @@ func (s *Server) OtherFolders(ctx context.Context, except catalog.Ident) ([]stri
 	return k.folders.except(own), nil
 }
 
+var errStillReading = fmt.Errorf("%w: it is still reading the folders of all tables", catalog.ErrUnavailable)
+
 func (s *Server) refreshFoldersOrGiveUp(ctx context.Context) error {
 	brief, stop := context.WithTimeout(ctx, readingWaitMax)
 	defer stop()
@@ -206,7 +215,7 @@ func (s *Server) refreshFoldersOrGiveUp(ctx context.Context) error {
 		}
 	}
 	if err != nil && brief.Err() != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w: it is still reading the folders of all tables", catalog.ErrUnavailable)
+		return errStillReading
 	}
 	return err
 }
@@ -238,7 +247,11 @@ func (s *Server) PrepareDelegation(ctx context.Context) error {
 	if s.cfg.Sessions == nil && s.cfg.Signer == nil {
 		return nil
 	}
-	return s.refreshFolders(ctx)
+	err := s.refreshFolders(ctx)
+	if err == nil {
+		s.saveFolders()
+	}
+	return err
 }
 
 // refreshFoldersBriefly is refreshFolders for a client that waits. Another user's tables can make a
@@ -281,7 +294,11 @@ func (s *Server) readFoldersAlone(last folderMap) <-chan error {
 func (k *knownFolders) overlapping(folder, own string) (dirs []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for dir, known := range k.folders {
+	folders := k.folders
+	if folders == nil {
+		folders = k.saved
+	}
+	for dir, known := range folders {
 		if dir != own && overlap(known.folder, folder) {
 			dirs = append(dirs, dir)
 		}

@@ -82,6 +82,8 @@ func New(cfg Config) (*Server, error) {
 		large: newLargeRoom(),
 		cache: cache{now: cfg.Now, memoryMax: cfg.Memory.Size(memory.CatalogCache), entries: map[string]*entry{}, pointers: map[string]pointer{}}}
 	s.known.bytesMax = cfg.Memory.Size(memory.CatalogCache) / 2 // up to three readings exist at once
+	s.loadFolders(cfg.SavedFolders)
+	s.cfg.SavedFolders = nil
 	cfg.Memory.Track(memory.CatalogCache, s.cache.memoryUsed)
 	cfg.Memory.Shrinkable(memory.CatalogCache, s.cache.resize)
 	cfg.Memory.OnFragmented(s.cache.evictAll)

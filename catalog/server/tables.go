@@ -483,13 +483,41 @@ func (s *Server) dropOldMetadata(ctx context.Context, ident catalog.Ident, befor
 	if len(old) == 0 {
 		return
 	}
+	s.deleteMetadata(ctx, ident, after.Location(), old)
+}
+
+// postponedMax limits the deletions that wait for a reading of all folders. Each has a goroutine.
+const postponedMax = 1000
+
+// deleteMetadata deletes metadata files of a table. It only logs an error.
+func (s *Server) deleteMetadata(ctx context.Context, ident catalog.Ident, location string, keys []string) {
 	// A user may have registered one of these files under a second name.
-	folder := s.locationPolicy.files().Folder(after.Location())
-	var err error
-	if folder.Others, err = s.OtherFolders(ctx, ident); err == nil {
-		_, err = folder.Delete(ctx, old...)
+	try := func(ctx context.Context) (err error) {
+		folder := s.locationPolicy.files().Folder(location)
+		if folder.Others, err = s.OtherFolders(ctx, ident); err == nil {
+			_, err = folder.Delete(ctx, keys...)
+		}
+		return err
 	}
-	if err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
-		s.cfg.Log.Warn("failed to delete old metadata files", "files", len(old), "error", err)
+	report := func(err error) {
+		if err != nil && !errors.Is(err, objstore.ErrDeleteRefused) {
+			s.cfg.Log.Warn("failed to delete old metadata files", "files", len(keys), "error", err)
+		}
 	}
+	if err := try(ctx); !errors.Is(err, errStillReading) || s.known.postponed.Load() >= postponedMax {
+		report(err)
+		return
+	}
+	// The commit must not wait for that reading, and nothing else would delete these files.
+	s.known.postponed.Add(1)
+	go func() {
+		defer s.known.postponed.Add(-1)
+		ctx, stop := context.WithTimeout(context.Background(), readingTimeMax)
+		defer stop()
+		err := s.refreshFolders(ctx)
+		if err == nil {
+			err = try(ctx)
+		}
+		report(err)
+	}()
 }

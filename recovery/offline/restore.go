@@ -255,7 +255,8 @@ func onlyRestored(dir string) error {
 		}
 		name, _, _ := strings.Cut(e.Name(), ".new-") // a file that datadir.WriteFile was writing
 		if !slices.Contains([]string{disk.LockFile, datadir.CacheDir, datadir.KeysDir, datadir.CopyingDir, datadir.RehearsalDir, datadir.BehindFile,
-			disk.ReserveFile, datadir.CheckedFile, datadir.WritersFile, datadir.TransformsDir, RestoreFile, datadir.IdentityFile, "lost+found"}, name) {
+			disk.ReserveFile, datadir.CheckedFile, datadir.WritersFile, datadir.FoldersFile, datadir.TransformsDir, RestoreFile,
+			datadir.IdentityFile, "lost+found"}, name) {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): a restore needs an empty directory", dir, e.Name())
 		}
 	}

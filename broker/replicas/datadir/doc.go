@@ -28,6 +28,8 @@ const (
 	CheckedFile = "checked.json"
 	// WritersFile says which users have written to each partition through this broker.
 	WritersFile = "writers.json"
+	// FoldersFile has the folders of the catalog's tables at their last reading.
+	FoldersFile = "folders.gob"
 	// BehindFile says since when the bucket lacks records, while that is a problem.
 	BehindFile = "behind.json"
 	// CacheDir has chunks of objects in the bucket. Each start empties it.
