@@ -153,6 +153,7 @@ func (s *Server) inTurns(next http.Handler) http.Handler {
 				body := &bodyInTurns{ReadCloser: r.Body, conn: c, lastTurn: time.Now(), trailer: &r.Trailer, chunked: r.ContentLength < 0}
 				r = r.WithContext(r.Context()) // a copy, because net/http needs the type of its own body
 				r.Body = body
+				defer body.limitRest()
 			}
 		}
 		next.ServeHTTP(w, r)
@@ -170,6 +171,14 @@ type bodyInTurns struct {
 	lastTurn time.Time
 	trailer  *http.Header // net/http fills it at the end of the body
 	chunked  bool
+	ended    atomic.Bool
+}
+
+// limitRest follows the handler. net/http then waits for the rest of the body before it answers.
+func (b *bodyInTurns) limitRest() {
+	if !b.ended.Load() {
+		_ = b.conn.SetReadDeadline(time.Now().Add(refusalTimeout)) // fails only if the connection is closed
+	}
 }
 
 // Read implements io.Reader.
@@ -179,6 +188,7 @@ func (b *bodyInTurns) Read(p []byte) (int, error) {
 	b.conn.metered.setInTrailer(b.chunked && err != io.EOF)
 	if err == io.EOF {
 		*b.trailer = nil // see checkHeaders
+		b.ended.Store(true)
 	}
 	if time.Since(b.lastTurn) >= turnLasts {
 		if !b.conn.awaitProcessor() {

@@ -448,3 +448,13 @@ func TestIdleConnectionsKeepNoGrownStacks(t *testing.T) {
 		t.Errorf("%d idle connections keep %d KiB of stack", conns, kept>>10)
 	}
 }
+
+func TestAnswerDoesNotWaitForAnUnreadBody(t *testing.T) {
+	nc := serve(t, 20, nil).dial()
+	if _, err := nc.Write([]byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n{")); err != nil {
+		t.Fatal(err)
+	}
+	if resp, err := http.ReadResponse(bufio.NewReader(nc), nil); err != nil || !resp.Close {
+		t.Errorf("want an answer that closes the connection, got %v, %v", resp, err)
+	}
+}

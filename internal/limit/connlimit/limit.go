@@ -6,6 +6,7 @@
 //	a class that has more than its part: strangers first, then users, then trusted clients
 //	  └ the client that has the most connections, but no stranger with a place in Familiar
 //	      └ a connection that is idle, or else any; the oldest first
+//	        (if the server requires a login, always the oldest stranger)
 //
 // So a client that uses few connections keeps them, however many greedy clients there are. Alone, a
 // client can have all connections. But while memory is exhausted, a client with more than
@@ -229,6 +230,9 @@ func (c *Conn) before(older *Conn) bool {
 		return c.whole.conns > older.whole.conns
 	case c.part.conns != older.part.conns:
 		return c.part.conns > older.part.conns
+	case c.payer == c.limit.strangers:
+		// A login begins on an idle connection, and unfinished requests could keep all others busy.
+		return false
 	}
 	return older.busy && !c.busy
 }

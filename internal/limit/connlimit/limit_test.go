@@ -205,3 +205,18 @@ func TestStrangersCountTogetherWhileMemoryIsShort(t *testing.T) {
 		}
 	}
 }
+
+// Unfinished requests keep nearly all connections busy, and new ones arrive from the same address.
+func TestBusyStrangersLeaveTimeForALogin(t *testing.T) {
+	w := &world{Limit: New(Config{Max: 400, Strangers: 50, Trusted: 25, RequiresLogin: true})}
+	for range 395 {
+		w.enter(1, Stranger).SetBusy(true)
+	}
+	user := w.enter(1, Stranger)
+	for range 300 {
+		w.enter(1, Stranger)
+	}
+	if user.Leave() {
+		t.Error("the new client had to go before the older strangers")
+	}
+}
