@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"regexp/syntax"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -22,6 +23,12 @@ var ErrLong = errors.New("the expression has more than 16 KiB: shorten it")
 
 // ErrFolded means that an expression would take too long to parse.
 var ErrFolded = errors.New("the expression ignores case, and its ranges of characters are too wide: remove (?i), or use fewer ranges")
+
+// classesMax limits the Unicode classes of an expression. With the flag i, each takes 0.25 ms.
+const classesMax = 128
+
+// ErrClasses means that an expression has more than classesMax.
+var ErrClasses = errors.New(`the expression has more than 128 classes such as \pL: use fewer, or a repetition`)
 
 var (
 	ignoresCase = regexp.MustCompile(`\(\?[a-zA-Z-]*i`)
@@ -52,13 +59,16 @@ func Folded(text string) (n int) {
 	return n
 }
 
-// Check returns ErrLong or ErrFolded if an expression, or a list of them, is too slow to parse.
+// Check returns ErrLong, ErrFolded or ErrClasses if an expression, or a list of them, is too slow
+// to parse.
 func Check(text string) error {
 	switch {
 	case len(text) > BytesMax:
 		return ErrLong
 	case Folded(text) > foldedMax:
 		return ErrFolded
+	case strings.Count(text, `\p`)+strings.Count(text, `\P`) > classesMax:
+		return ErrClasses
 	}
 	return nil
 }

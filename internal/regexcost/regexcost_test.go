@@ -27,3 +27,11 @@ func TestLongExpressionsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestManyUnicodeClassesAreRefused(t *testing.T) {
+	for pairs, want := range map[int]error{classesMax / 2: nil, classesMax/2 + 1: ErrClasses} {
+		if _, err := Parse("(?i)[" + strings.Repeat(`\PL\pL`, pairs) + "]"); !errors.Is(err, want) {
+			t.Errorf("%d pairs: %v, want %v", pairs, err, want)
+		}
+	}
+}

@@ -62,7 +62,7 @@ func (c *patternCheck) compile(text string) (compiled.Regexp, error) {
 		return nil, err
 	}
 	var fault *syntax.Error
-	if _, err := regexcost.Parse(text); errors.Is(err, regexcost.ErrFolded) {
+	if _, err := regexcost.Parse(text); errors.Is(err, regexcost.ErrFolded) || errors.Is(err, regexcost.ErrClasses) {
 		return nil, err
 	} else if errors.As(err, &fault) {
 		switch fault.Code {
