@@ -239,6 +239,7 @@ then:
 
 # What docs/formats lists and the data may lack, with the reason.
 absent:
+  folders.gob: only a broker that gives engines access to files writes it, and a build ignores one that it cannot decode
   TWPR: &sent only sent between brokers; has golden bytes
   TWRS: *sent
   TWCP: *sent
