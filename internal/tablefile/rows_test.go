@@ -431,7 +431,11 @@ func TestSecondPageWithAWrongEncodingIsRefused(t *testing.T) {
 	var out bytes.Buffer
 	w := file.NewParquetWriter(&out, root, file.WithWriterProps(parquet.NewWriterProperties(
 		parquet.WithDictionaryDefault(false), parquet.WithStats(false), parquet.WithBatchSize(1), parquet.WithDataPageSize(1))))
-	column, err := w.AppendRowGroup().NextColumn()
+	group, err := w.AppendRowGroupChecked()
+	if err != nil {
+		t.Fatal(err)
+	}
+	column, err := group.NextColumn()
 	if err == nil {
 		_, err = column.(*file.Int64ColumnChunkWriter).WriteBatch([]int64{1, 2}, nil, nil)
 	}
