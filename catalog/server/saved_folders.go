@@ -10,8 +10,8 @@ import (
 
 // PrepareDelegation saves its reading of all folders. One user's tables can make the first reading
 // after a start take minutes, and all loads with access delegation would wait for it. With the
-// saved one, a restart changes nothing: these loads use the last reading, if it is within
-// readingAgeMax. A deletion never uses it, because it lacks the later pointers of this server.
+// saved one, they wait for readingWaitMax, and then use it if it is within readingAgeMax. It lacks
+// the pointers that this server wrote between the save and the restart, so no deletion uses it.
 
 // savedFolders is the content of Config.SavedFolders.
 type savedFolders struct {
