@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"tidewater/catalog/tablefs"
 	"tidewater/iceberg/columns"
 	"tidewater/iceberg/icebergtest"
+	"tidewater/iceberg/internal/manifestfile"
 	"tidewater/iceberg/scan"
 	"tidewater/internal/objstore"
 	"tidewater/internal/record"
@@ -57,6 +59,39 @@ func TestRepeatedManifestIsRead(t *testing.T) {
 	}
 	if _, err := table.merged(t.Context(), &Change{ID: 7}, slices.Repeat([]ice.ManifestFile{own}, 20)); err != nil || reads != 19 {
 		t.Fatalf("the merge read %d of 20 manifests: %v", reads, err)
+	}
+}
+
+// The merged entries need two manifests. The last commit adds a third.
+func TestMergeOfLargeEntriesKeepsEachFile(t *testing.T) {
+	cfg := Config{Catalog: icebergtest.NewCatalog("s3://lake/tables"), FS: tablefs.FS{Store: objstore.NewMem(time.Now), Root: "s3://lake"},
+		Owner: Owner{Topic: record.TopicID{1}, Incarnation: 1}, Now: time.Now, Random: rand.Uint64}
+	table, ctx := cfg.Table(catalog.Ident{Namespace: catalog.Namespace{"topics"}, Name: "flights"}), t.Context()
+	if err := errors.Join(table.Create(ctx, columns.DeadLetterSchema(), nil, nil), table.Load(ctx), table.ChooseSpec(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	var want, got []string
+	for i := range manifestTier + 1 {
+		want = append(want, fmt.Sprintf("s3://lake/%02d.parquet", i))
+		b, err := ice.NewDataFileBuilder(*ice.UnpartitionedSpec, ice.EntryContentData, want[i], ice.ParquetFile, nil, nil, nil, 1, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		file := b.LowerBoundValues(map[int][]byte{1: make([]byte, pieceBytesMax/(manifestTier-2))}).Build()
+		if err := table.Apply(ctx, &Change{ID: int64(i + 1), Files: []ice.DataFile{file}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, m := range table.own.manifests {
+		for e, err := range manifestfile.Entries(cfg.FS.ReadAhead().IO(ctx), table.Meta, m) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, e.DataFile().FilePath())
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) || len(table.own.manifests) != 3 {
+		t.Errorf("%d manifests list %v", len(table.own.manifests), got)
 	}
 }
 

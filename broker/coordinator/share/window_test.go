@@ -3,6 +3,7 @@ package share
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -261,16 +262,7 @@ func TestAcquisitionMovesFewRuns(t *testing.T) {
 // Shows what is never delivered: markers, aborted transactions, and offsets that the
 // log has no records for.
 func TestNothingToDeliver(t *testing.T) {
-	txn := func(at record.Offset, producer int64) record.Batch {
-		b := record.Builder{Transactional: true, Producer: &record.Producer{ID: producer}}
-		b.Add(0, nil, nil)
-		built, err := b.Build(at)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return built
-	}
-	read := logio.ReadResult{Batches: [][]byte{batch(t, 2, 2), txn(4, 1), txn(5, 2), record.NewHole(6, 8, 1), batch(t, 8, 1)},
+	read := logio.ReadResult{Batches: [][]byte{batch(t, 2, 2), inTransaction(t, 4, 1), inTransaction(t, 5, 2), record.NewHole(6, 8, 1), batch(t, 8, 1)},
 		Aborted: []logio.AbortedTxn{{ProducerID: 1, FirstOffset: 4, LastOffset: 7}}}
 	var w window
 	given := w.acquire(time.UnixMilli(0), limits{lock: time.Second, deliveries: 5, inFlight: 100},
@@ -281,6 +273,39 @@ func TestNothingToDeliver(t *testing.T) {
 	}
 	if w.start() != 2 || w.inFlight() != 4 {
 		t.Errorf("the window begins at %d with %d records in flight", w.start(), w.inFlight())
+	}
+}
+
+func inTransaction(t *testing.T, at record.Offset, producer int64) record.Batch {
+	b := record.Builder{Transactional: true, Producer: &record.Producer{ID: producer}}
+	b.Add(0, nil, nil)
+	built, err := b.Build(at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return built
+}
+
+// Producers 1 and 2 write in turns, and each commits between two aborts. Offsets without a batch
+// are markers. The log lists the aborts in the order of their markers.
+func TestOnlyAbortedTransactionsOfAProducerAreSkipped(t *testing.T) {
+	read := logio.ReadResult{Aborted: []logio.AbortedTxn{{ProducerID: 2, FirstOffset: 1, LastOffset: 3}, {ProducerID: 1, FirstOffset: 0, LastOffset: 5},
+		{ProducerID: 2, FirstOffset: 9, LastOffset: 11}, {ProducerID: 1, FirstOffset: 10, LastOffset: 12}}}
+	for at, producer := range []int64{1, 2, 1, 0, 2, 0, 1, 0, 0, 2, 1, 0, 0, 1, 2, 3} {
+		if producer != 0 {
+			read.Batches = append(read.Batches, inTransaction(t, record.Offset(at), producer))
+		}
+	}
+	var w window
+	var got []record.Offset
+	l, request := limits{lock: time.Second, deliveries: 5, inFlight: 100}, AcquireRequest{Member: "m", Records: 100, BatchSize: 1}
+	for _, given := range w.acquire(time.UnixMilli(0), l, request, 0, read) {
+		for at := given.First; at <= given.Last; at++ {
+			got = append(got, at)
+		}
+	}
+	if want := []record.Offset{4, 6, 13, 14, 15}; !slices.Equal(got, want) {
+		t.Errorf("given %v, want %v", got, want)
 	}
 }
 
