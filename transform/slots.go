@@ -182,13 +182,17 @@ func (s *slots) awaitSpare(ctx context.Context, p *spareProcess, from time.Time)
 }
 
 // takeSpare reports whether a user gets the spare process. It has up to two thirds of bytesMax. In
-// exhausted memory, takeSpare makes room in the pool instead.
+// exhausted memory, takeSpare takes or makes room in the pool instead.
 func (s *slots) takeSpare(p *spareProcess) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.processes == 0 || s.byUser[p.user] > 0 || p.bytes > s.bytesMax*2/3:
 	case s.exhausted():
+		// The first in line may need the whole pool, and would keep the freed room unused.
+		if s.addLocked(p.user, 1, p.bytes) {
+			return true
+		}
 		s.evictLargest()
 	case s.spare == nil:
 		s.spare = p
@@ -228,7 +232,7 @@ func (s *slots) releaseSpare(p *spareProcess) {
 	defer s.mu.Unlock()
 	if s.spare == p {
 		s.spare = nil
-	} else { // add has moved it into the pool
+	} else { // it is in the pool
 		s.addLocked(p.user, -1, -p.bytes)
 	}
 	loop.Wake(s.freed) // the first in line may have asked this process to end

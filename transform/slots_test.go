@@ -93,3 +93,26 @@ func TestAnotherUserEvictsAProcessInExhaustedMemory(t *testing.T) {
 		}
 	})
 }
+
+func TestEvictorOvertakesAWaiterThatNeedsTheWholePool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSlots(9)
+		s.exhausted = func() bool { return true }
+		for _, bytes := range []int64{3, 3, 3, 9} {
+			go func() {
+				if ctx, release, err := s.acquire(t.Context(), waiter{user: "eve"}, bytes); err == nil {
+					defer release()
+					<-ctx.Done()
+				}
+			}()
+			synctest.Wait()
+		}
+		_, release, err := s.acquire(t.Context(), waiter{user: "bob"}, 3)
+		if err != nil || s.evictions.Load() != 1 {
+			t.Fatalf("another user gets %v after %d evictions", err, s.evictions.Load())
+		}
+		if release(); s.reservedBytes() != 6 {
+			t.Errorf("%d bytes stay reserved", s.reservedBytes())
+		}
+	})
+}
