@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"tidewater/catalog"
+	"tidewater/internal/guard"
 	"tidewater/internal/objstore"
 	"tidewater/internal/phrase"
 	"tidewater/internal/tablefile"
@@ -516,7 +517,7 @@ func (s *Server) deleteMetadata(ctx context.Context, ident catalog.Ident, locati
 		defer stop()
 		err := s.refreshFolders(ctx)
 		if err == nil {
-			err = try(ctx)
+			err = guard.Call(func() error { return try(ctx) })
 		}
 		report(err)
 	}()
