@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 
 	"tidewater/broker/admin"
 	"tidewater/broker/cluster"
@@ -89,15 +90,19 @@ func (b *Broker) pin(id record.PartitionID) (record.Offset, bool) {
 	return b.tables.Pin(id)
 }
 
-// sweep deletes the files and journal entries of replicas that this broker no longer has. The
-// controller's view must be the newest.
+// sweep deletes the journal entries of replicas that this broker no longer has, and begins to delete
+// their files. The controller's view must be the newest.
 func (b *Broker) sweep() {
 	if b.member.New {
 		return // the view may be that of a new cluster: sweep would delete everything
 	}
-	if err := b.partitions.Sweep(b.controller.View()); err != nil {
-		b.log.Warn("failed to delete files of removed replicas; the next start retries", "error", err)
-	}
+	groups := b.partitions.SweepGroups(b.controller.View())
+	b.run(Loop{"removed replicas", func(ctx context.Context) error {
+		if err := errors.Join(groups, b.partitions.SweepFolders(ctx, b.controller.View)); err != nil {
+			b.log.Warn("failed to delete files of removed replicas; the next start retries", "error", err)
+		}
+		return nil
+	}})
 }
 
 // hosted returns a log of which this broker has a replica.

@@ -16,6 +16,7 @@ import (
 	"tidewater/broker/log/multiraft"
 	"tidewater/broker/replicas/datadir"
 	"tidewater/catalog"
+	"tidewater/internal/disk"
 	"tidewater/internal/record"
 )
 
@@ -213,6 +214,20 @@ func (machine) Commit(record.Index)          {}
 func (machine) Lead(multiraft.Leadership)    {}
 func (machine) Stopped(error)                {}
 
+// slowRemoval is a disk that deletes the folder of one partition only after a channel is closed.
+type slowRemoval struct {
+	disk.FS
+	partition string
+	after     chan struct{}
+}
+
+func (d slowRemoval) RemoveAll(name string) error {
+	if strings.Contains(name, d.partition) {
+		<-d.after
+	}
+	return d.FS.RemoveAll(name)
+}
+
 // Shows that what a deletion left behind, because the process ended in the
 // middle of it, goes at the next start: a group in the journal, which would
 // keep journal files for ever, and a folder.
@@ -231,10 +246,14 @@ func TestLeftoversOfDeletedTopicsGoAtStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.close()
-	n = openNode(t, cfg)
-	if exists(folder) {
-		t.Errorf("%s is there", folder)
-	}
+	// The start must not wait for the deletion, which can take a minute.
+	started := make(chan struct{})
+	held := cfg
+	held.disk = func(fs disk.FS) disk.FS { return slowRemoval{fs, "gone-4", started} }
+	n = openNode(t, held)
+	n.mustHold("t", 0, 3)
+	close(started)
+	until(t, "the folder is deleted", func() error { return unless(!exists(folder), "it is there") })
 	n.close()
 	n = openNode(t, cfg)
 	if left := n.dirs[0].Host.Unstarted(); len(left) > 0 {

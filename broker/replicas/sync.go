@@ -256,7 +256,7 @@ func (ps *Set) place(id record.PartitionID, folder string) (*Dir, error) {
 		if other == d {
 			continue
 		}
-		// No later step deletes them: sweep keeps the folders of partitions that this broker has.
+		// No later step deletes them: SweepFolders keeps those of partitions that this broker has.
 		if err := other.Disk.RemoveAll(folder); err != nil {
 			ps.dirs.undoPlace(id)
 			return nil, fmt.Errorf("remove what is left of another replica in %s: %w", other.Path, err)
