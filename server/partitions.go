@@ -96,9 +96,9 @@ func (b *Broker) sweep() {
 	if b.member.New {
 		return // the view may be that of a new cluster: sweep would delete everything
 	}
-	groups := b.partitions.SweepGroups(b.controller.View())
+	groups := b.partitions.Sweep(b.controller.View())
 	b.run(Loop{"removed replicas", func(ctx context.Context) error {
-		if err := errors.Join(groups, b.partitions.SweepFolders(ctx, b.controller.View)); err != nil {
+		if err := errors.Join(groups, b.partitions.RemoveLeftovers(ctx)); err != nil {
 			b.log.Warn("failed to delete files of removed replicas; the next start retries", "error", err)
 		}
 		return nil

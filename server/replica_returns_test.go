@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -99,6 +100,52 @@ func TestLeftoversOfReplicasThatLeftGoAtStart(t *testing.T) {
 	ns.assign("t", id, n)
 	n.fill("t", 0, 3, 6)
 	n.mustHold("t", 0, 6)
+}
+
+// unremovable is a disk whose first deletion of a partition's folder fails.
+type unremovable struct {
+	disk.FS
+	failed *atomic.Bool
+}
+
+func (d unremovable) RemoveAll(name string) error {
+	if strings.HasPrefix(name, datadir.PartitionsDir+"/t-0~") && d.failed.CompareAndSwap(false, true) {
+		return fs.ErrPermission
+	}
+	return d.FS.RemoveAll(name)
+}
+
+// The start deletes leftovers in the background, so a replica can return before that.
+func TestReplicaThatReturnsFindsNoLeftovers(t *testing.T) {
+	t.Parallel()
+	var failed atomic.Bool
+	failed.Store(true)
+	ns := openNodes(t, threeOf(t, func(dir string) Config {
+		cfg := testConfig(dir)
+		cfg.disk = func(d disk.FS) disk.FS { return unremovable{d, &failed} }
+		return cfg
+	}))
+	id := record.PartitionID{Topic: ns.topic(0, "t", 1, nil)}
+	ns.assign("t", id, ns.all[1])
+	folder := filepath.Join(ns.all[0].cfg.DataDir, datadir.PartitionFolder("t", id))
+	until(t, "the replica has left", func() error {
+		_, err := ns.all[0].partitions.Get(id)
+		return unless(err != nil && !exists(folder), "it is there")
+	})
+	ns.again(0, func() {
+		if err := os.MkdirAll(filepath.Join(folder, "old"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		failed.Store(false)
+	})
+	until(t, "the start tries to delete the folder", func() error { return unless(failed.Load(), "it has not") })
+	n := ns.all[0]
+	ns.assign("t", id, n)
+	n.fill("t", 0, 0, 3)
+	if exists(filepath.Join(folder, "old")) {
+		t.Error("the new replica uses the old folder")
+	}
+	n.mustHold("t", 0, 3)
 }
 
 // A partition that could not be opened is opened when the disk lets it, without

@@ -165,6 +165,8 @@ type Set struct {
 	// when it ends. Until then no other replica of the partition is opened, since it would use the same
 	// folder. Guarded by syncing.
 	leaving map[record.PartitionID]*Replica
+	// leftovers has a []leftover for each partition that Sweep has found, until it is deleted.
+	leftovers sync.Map
 	// again: Sync has to run although the view has not changed.
 	again atomic.Bool
 

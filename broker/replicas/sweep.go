@@ -3,6 +3,7 @@ package replicas
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 
 	"golang.org/x/sync/errgroup"
@@ -12,55 +13,72 @@ import (
 	"tidewater/internal/record"
 )
 
-// The end of the process can interrupt the removal of replicas. The next start forgets their groups
-// before it accepts clients. It deletes their folders in the background, because 100,000 segments
-// can take a minute.
+// leftover is the folder of a replica whose removal was interrupted by the end of the process.
+type leftover struct {
+	on     *Dir
+	folder string
+}
 
-// SweepGroups forgets the groups of such replicas, which would keep files of the journal in use for
-// ever. Call it once, after the first Sync, with the newest view of the controller.
-func (ps *Set) SweepGroups(v *cluster.View) error {
+// Sweep finds such replicas, and forgets their groups, which would keep files of the journal in use
+// for ever. It leaves their folders to RemoveLeftovers, because 100,000 segments can take a minute.
+// Call it once, after the first Sync, with the newest view of the controller.
+func (ps *Set) Sweep(v *cluster.View) error {
 	ps.syncing.Lock()
 	defer ps.syncing.Unlock()
 	var forgets errgroup.Group // at the same time, so that they share flushes
 	forgets.SetLimit(endWorkers)
+	var errs []error
+	found := map[record.PartitionID][]leftover{}
 	for _, d := range ps.dirs.all {
 		for _, id := range d.Host.Unstarted() {
 			if ps.hasLeft(v, id) {
 				forgets.Go(func() error { return ps.dirs.remove(id) })
 			}
 		}
-	}
-	return forgets.Wait()
-}
-
-// SweepFolders deletes the folders of such replicas, until ctx ends. Call it after SweepGroups. view
-// returns the controller's current view. A Sync waits for at most one folder.
-func (ps *Set) SweepFolders(ctx context.Context, view func() *cluster.View) error {
-	var errs []error
-	for _, d := range ps.dirs.all {
 		folders, err := d.Disk.List(datadir.PartitionsDir)
 		if !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
 		for _, name := range folders {
-			if ctx.Err() == nil {
-				errs = append(errs, ps.sweepFolder(view, d, name))
+			if id, ok := datadir.PartitionOfFolder(name); ok && ps.hasLeft(v, id) {
+				found[id] = append(found[id], leftover{d, datadir.PartitionsDir + "/" + name})
 			}
 		}
+	}
+	for id, folders := range found {
+		ps.leftovers.Store(id, folders)
+	}
+	return errors.Join(append(errs, forgets.Wait())...)
+}
+
+// RemoveLeftovers deletes the folders that Sweep has found, until ctx ends. A Sync waits for at most
+// one partition.
+func (ps *Set) RemoveLeftovers(ctx context.Context) error {
+	var errs []error
+	for id := range ps.leftovers.Range {
+		if ctx.Err() != nil {
+			break
+		}
+		ps.syncing.Lock()
+		errs = append(errs, ps.removeLeftoversOf(id.(record.PartitionID)))
+		ps.syncing.Unlock()
 	}
 	return errors.Join(errs...)
 }
 
-func (ps *Set) sweepFolder(view func() *cluster.View, d *Dir, name string) error {
-	ps.syncing.Lock()
-	defer ps.syncing.Unlock()
-	// The replica may have returned since the start. A view that is read now is at least as new as
-	// that of the last Sync.
-	if id, ok := datadir.PartitionOfFolder(name); !ok || !ps.hasLeft(view(), id) {
-		return nil
+// removeLeftoversOf must succeed before a new replica of the partition opens: that one would use the
+// old segments, and lose its own to RemoveLeftovers. It needs syncing.
+func (ps *Set) removeLeftoversOf(id record.PartitionID) error {
+	found, _ := ps.leftovers.Load(id)
+	folders, _ := found.([]leftover)
+	for _, l := range folders {
+		ps.cfg.Log.Info("removing the folder of a removed replica", "folder", l.folder)
+		if err := l.on.Disk.RemoveAll(l.folder); err != nil {
+			return fmt.Errorf("remove what is left of an earlier replica in %s: %w", l.on.Path, err)
+		}
 	}
-	ps.cfg.Log.Info("removing the folder of a removed replica", "folder", name)
-	return d.Disk.RemoveAll(datadir.PartitionsDir + "/" + name)
+	ps.leftovers.Delete(id)
+	return nil
 }
 
 // hasLeft reports whether this broker should have nothing of the partition: the view gives it no

@@ -248,6 +248,9 @@ func (ps *Set) start(opened []*openedReplica, errs []error) {
 // directory. Folders of the partition in the other directories are then left over from a replica
 // whose removal or move was interrupted.
 func (ps *Set) place(id record.PartitionID, folder string) (*Dir, error) {
+	if err := ps.removeLeftoversOf(id); err != nil {
+		return nil, err
+	}
 	if d := ps.dirs.of(id); d != nil {
 		return d, nil
 	}
@@ -256,7 +259,7 @@ func (ps *Set) place(id record.PartitionID, folder string) (*Dir, error) {
 		if other == d {
 			continue
 		}
-		// No later step deletes them: SweepFolders keeps those of partitions that this broker has.
+		// No later step deletes them: Sweep keeps the folders of partitions that this broker has.
 		if err := other.Disk.RemoveAll(folder); err != nil {
 			ps.dirs.undoPlace(id)
 			return nil, fmt.Errorf("remove what is left of another replica in %s: %w", other.Path, err)
