@@ -5,21 +5,49 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
 
 	"github.com/valyala/fastjson"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/record"
 	"tidewater/schema/language"
 )
 
 // The identity and the GUID of a schema take up to twenty times as long as the rest of its record.
-// The log keeps all deleted schemas, and repeats a schema for each version. So a load computes them
-// at its end, once for each schema that still exists.
+// All requests wait for a load, so the writer stores both in a header of the record. For records of
+// other writers, a load computes them at its end, once for each schema that still exists.
+
+// hashesHeader has a schema's identity, its GUID, and the big-endian CRC-32 of the record's value.
+// The CRC shows if a tool has changed the value and kept the header. A change of identify needs a
+// new name for the header.
+const hashesHeader = "tidewater.hashes"
+
+// encodeHashes returns hashesHeader for the value of a version's record. It decodes the value as a
+// load does, because JSON can change the spelling of metadata.
+func encodeHashes(value []byte) (record.Header, error) {
+	v, err := decodeVersion(value)
+	if err != nil {
+		return record.Header{}, err
+	}
+	v.identify()
+	return record.Header{Key: hashesHeader, Value: binary.BigEndian.AppendUint32(slices.Concat(v.identity[:], v.guid[:]), crc32.ChecksumIEEE(value))}, nil
+}
+
+// takeHashes identifies the schema of a record if that has a valid hashesHeader.
+func (s *Schema) takeHashes(value []byte, headers []record.Header) {
+	const guidAt, checksumAt = len(contentHash{}), len(contentHash{}) + len(guid{})
+	i := slices.IndexFunc(headers, func(h record.Header) bool { return h.Key == hashesHeader && len(h.Value) == checksumAt+crc32.Size })
+	if i >= 0 && binary.BigEndian.Uint32(headers[i].Value[checksumAt:]) == crc32.ChecksumIEEE(value) {
+		s.identity, s.guid = contentHash(headers[i].Value), guid(headers[i].Value[guidAt:])
+	}
+}
 
 // contentHash is equal for schemas that get the same id.
 type contentHash [sha256.Size]byte
@@ -40,8 +68,8 @@ func (s *Schema) identify() {
 // So is a text that repeats a key. Sorting drops the first value, which some readers use. The text
 // would then share its id with another user's schema that lacks this value.
 //
-// All requests wait for a load, which calls this for each schema. With encoding/json, that took up
-// to six times as long.
+// A load calls this for each schema without hashesHeader. With encoding/json, that took up to six
+// times as long.
 func sortKeys(text string) string {
 	if len(text) > textBytesMax {
 		return text
@@ -145,14 +173,16 @@ func (s *state) identifyNew(ctx context.Context, load *fair.SharedLoad) error {
 	// If several ids have the same schema, new versions get the one that came first.
 	byArrival := func(a, b int) int { return cmp.Compare(s.unidentified[a], s.unidentified[b]) }
 	for _, id := range slices.SortedFunc(maps.Keys(s.unidentified), byArrival) {
-		if one := s.byID[id]; one.identity == (contentHash{}) {
+		one := s.byID[id]
+		if one.identity == (contentHash{}) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			load.Next()
-			if one.identify(); s.ids[one.identity] == 0 {
-				s.ids[one.identity] = id
-			}
+			one.identify()
+		}
+		if s.ids[one.identity] == 0 {
+			s.ids[one.identity] = id
 		}
 	}
 	for _, of := range s.subjects {

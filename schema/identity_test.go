@@ -43,6 +43,43 @@ func TestLoadIdentifiesEachRemainingSchemaOnce(t *testing.T) {
 	}
 }
 
+// The writer has stored the hashes, and they equal those that a load would compute.
+func TestLoadDecodesNoRulesOfRegisteredSchemas(t *testing.T) {
+	const schemas = 20
+	w := newWorld(t)
+	for i := range schemas {
+		w.ask(fmt.Sprintf(`POST /subjects/s%d/versions {"schema":"\"int\"","metadata":{"properties":{"<":"%d"}},"ruleSet":%s}`, i, i, slowRules), `200 …`)
+	}
+	w.ask("DELETE /subjects/s0/versions/1", "200 1")
+	allocations := testing.AllocsPerRun(1, func() {
+		w.open()
+		w.ask("GET /subjects/s1/versions", "200 [1]")
+	})
+	computed := *w.api.state.byID[1]
+	if each := testing.AllocsPerRun(1, computed.identify); allocations > schemas*each/4 {
+		t.Errorf("a load of %d schemas takes %v allocations, and identifying one %v", schemas, allocations, each)
+	}
+	for id, loaded := range w.api.state.byID {
+		computed = *loaded
+		if computed.identify(); !reflect.DeepEqual(&computed, loaded) || w.api.state.ids[computed.identity] != id {
+			t.Errorf("schema %d has other hashes than its text", id)
+		}
+	}
+}
+
+func TestStoredHashesCountOnlyForTheirValue(t *testing.T) {
+	key, value, headers, err := pendingRecord{schemaKey("s", 1), Version{ID: 1, Schema: Schema{Text: `"int"`}}}.encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, valid := range map[string]bool{"int": true, "long": false} {
+		s := newState(totalBytesMax)
+		if err := s.take(key, []byte(strings.Replace(string(value), "int", text, 1)), headers...); err != nil || (s.byID[1].guid != guid{}) != valid {
+			t.Errorf("with the type %s, the record gives %+v: %v", text, s.byID[1], err)
+		}
+	}
+}
+
 // Records may arrive between an interrupted identifyNew and the next one.
 func TestInterruptedLoadIdentifiesAllVersions(t *testing.T) {
 	s := newState(totalBytesMax)

@@ -209,7 +209,7 @@ func (r *Registry) batch(of *logReplay, b record.Batch) {
 	if !b.Control() && b.RecordCount() > 0 {
 		for one := range of.Records(b) {
 			before := r.state.newestID
-			if err := r.state.take(one.Key, one.Value); err != nil {
+			if err := r.state.take(one.Key, one.Value, one.Headers...); err != nil {
 				of.pass(one.Offset, err)
 			}
 			for _, h := range one.Headers {
@@ -298,11 +298,11 @@ func (r *Registry) write(ctx context.Context, epoch record.LeaderEpoch, needsSpa
 	var b record.Builder
 	size, cost := 0, 0
 	for i, c := range changes {
-		key, value, err := c.encode()
+		key, value, own, err := c.encode()
 		if err != nil {
 			return err
 		}
-		b.Add(r.cfg.Now().UnixMilli(), key, value, headers...)
+		b.Add(r.cfg.Now().UnixMilli(), key, value, append(own, headers...)...)
 		if size, cost = size+len(key)+len(value), cost+len(key)+weight(value); size >= writeBytes || i == len(changes)-1 {
 			err := r.appendBatch(ctx, log, epoch, needsSpace, &b)
 			if err == nil || r.unsure != nil { // a client that leaves early must pay, too

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"tidewater/internal/record"
 	"tidewater/schema/language"
 )
 
@@ -119,6 +120,16 @@ type Version struct {
 	Deleted bool `json:"deleted,omitempty"`
 }
 
+// decodeVersion decodes the value of keySchema.
+func decodeVersion(value []byte) (*Version, error) {
+	v := &Version{}
+	if err := json.Unmarshal(value, v); err != nil {
+		return nil, err
+	}
+	v.Metadata, v.Rules = compact(v.Metadata), compact(v.Rules)
+	return v, nil
+}
+
 // deletion is the value of keyDeleteSubject.
 type deletion struct {
 	Subject string `json:"subject"`
@@ -142,10 +153,17 @@ type pendingRecord struct {
 	value any // nil removes the key
 }
 
-func (c pendingRecord) encode() (key, value []byte, err error) {
+func (c pendingRecord) encode() (key, value []byte, headers []record.Header, err error) {
 	if key, err = json.Marshal(c.key); err != nil || c.value == nil {
-		return key, nil, err
+		return key, nil, nil, err
 	}
-	value, err = json.Marshal(c.value)
-	return key, value, err
+	if value, err = json.Marshal(c.value); err != nil {
+		return nil, nil, nil, err
+	}
+	switch c.value.(type) {
+	case Version, *Version:
+		hashes, err := encodeHashes(value)
+		return key, value, []record.Header{hashes}, err
+	}
+	return key, value, nil, nil
 }

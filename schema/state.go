@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"tidewater/internal/limit/fair"
+	"tidewater/internal/record"
 )
 
 // state is built from the records of the topic. Its elements never change, so answers may refer to
@@ -72,7 +73,7 @@ func newState(bytesMax int64) *state {
 const recordBytesMax = 16 << 20
 
 // take applies a record to the state.
-func (s *state) take(key, value []byte) error {
+func (s *state) take(key, value []byte, headers ...record.Header) error {
 	if len(key)+len(value) > recordBytesMax {
 		return fmt.Errorf("the record has %d bytes, the limit is %d", len(key)+len(value), recordBytesMax)
 	}
@@ -90,7 +91,7 @@ func (s *state) take(key, value []byte) error {
 	}
 	switch k.Kind {
 	case keySchema:
-		return s.takeVersion(name, k.Version, value)
+		return s.takeVersion(name, k.Version, value, headers)
 	case keyDeleteSubject:
 		var d deletion
 		if value == nil {
@@ -208,7 +209,7 @@ func (s *state) subject(name string) *subject {
 	return s.subjects[name]
 }
 
-func (s *state) takeVersion(name string, number int, value []byte) error {
+func (s *state) takeVersion(name string, number int, value []byte, headers []record.Header) error {
 	of := s.subject(name)
 	i, found := of.place(number)
 	if value == nil {
@@ -218,15 +219,15 @@ func (s *state) takeVersion(name string, number int, value []byte) error {
 		}
 		return nil
 	}
-	v := &Version{}
-	if err := json.Unmarshal(value, v); err != nil {
+	v, err := decodeVersion(value)
+	if err != nil {
 		return fmt.Errorf("version %d of subject %.200s: %w", number, name, err)
 	}
 	if v.ID < 1 || v.ID > idMax || number < 1 || number > idMax {
 		return fmt.Errorf("version %d of subject %.200s: the version or id %d is out of range", number, name, v.ID)
 	}
 	v.Subject, v.Version, v.GUID = of.name, number, ""
-	v.Metadata, v.Rules = compact(v.Metadata), compact(v.Rules)
+	v.takeHashes(value, headers)
 	s.newestID = max(s.newestID, v.ID)
 	if encodedBytes(&v.Schema) > recordBytesMax { // another writer has used fewer escapes
 		return fmt.Errorf("version %d of subject %.200s: it has more than %d bytes as JSON", number, name, recordBytesMax)
