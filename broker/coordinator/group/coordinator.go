@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -199,23 +200,52 @@ func (c *Coordinator) DeleteTopics(names []string) {
 
 // EachOffset calls fn with the committed offsets of all groups that this coordinator serves, in no
 // order. Share groups finish records in any order. They count as if the finished ones were the
-// first. Groups wait meanwhile, one partition of __consumer_offsets at a time, so fn must be quick.
-// It must not call the coordinator. shared is set for share groups.
+// first. shared is set for share groups. fn runs without the lock of all groups: next to a flood, a
+// pass over 490,000 offsets can take ten seconds. Each group is from one moment.
 func (c *Coordinator) EachOffset(fn func(group, topic string, partition int32, committed record.Offset, shared bool)) {
+	const pieceMin = 4096 // groups and offsets that are copied under one lock
+	var piece []lagOffset
 	for n := range c.cfg.Partitions() {
-		c.WithPartition(n, func(k *core) {
-			for id, g := range k.groups { // order does not matter
-				for p, o := range g.offsets {
-					if o, ok := k.cfg.current(p, o); ok {
-						fn(id, p.topic, p.partition, record.Offset(o.offset), false)
-					}
+		var ids []string
+		for serves := c.WithPartition(n, func(k *core) { ids = slices.Collect(maps.Keys(k.groups)) }); serves && len(ids) > 0; {
+			piece = piece[:0]
+			serves = c.WithPartition(n, func(k *core) {
+				for groups := 0; len(ids) > 0 && groups+len(piece) < pieceMin; groups++ {
+					piece, ids = k.appendLagOffsets(piece, ids[0]), ids[1:]
 				}
-				if s := g.shares(); s != nil {
-					s.eachOffset(func(topic string, partition int32, done record.Offset) { fn(id, topic, partition, done, true) })
-				}
+			})
+			for _, o := range piece {
+				fn(o.group, o.topic, o.partition, o.committed, o.shared)
 			}
+		}
+	}
+}
+
+// lagOffset has the arguments of one call by EachOffset.
+type lagOffset struct {
+	group, topic string
+	committed    record.Offset
+	partition    int32
+	shared       bool
+}
+
+// appendLagOffsets appends the offsets of a group, unless that was deleted.
+func (c *core) appendLagOffsets(to []lagOffset, id string) []lagOffset {
+	g := c.groups[id]
+	if g == nil {
+		return to
+	}
+	for p, o := range g.offsets {
+		if o, ok := c.cfg.current(p, o); ok {
+			to = append(to, lagOffset{id, p.topic, record.Offset(o.offset), p.partition, false})
+		}
+	}
+	if s := g.shares(); s != nil {
+		s.eachOffset(func(topic string, partition int32, done record.Offset) {
+			to = append(to, lagOffset{id, topic, done, partition, true})
 		})
 	}
+	return to
 }
 
 // eachOffset is EachOffset of a share group.
