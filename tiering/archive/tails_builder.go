@@ -39,6 +39,8 @@ type tailBuilder struct {
 	// began is when collect began the object. late is true if that has left a backlog for lack of time.
 	began time.Time
 	late  bool
+	// resumed has the topics of which a partition has resumed after backlogTime in this object.
+	resumed map[record.TopicID]bool
 }
 
 // sentMarks is the state of a partition in the last object that has an extent for it.
@@ -139,7 +141,7 @@ func (b *tailBuilder) tookTooMuch(src Source, x *manifest.Extent, size int) bool
 // that has extents. A partition that cannot be read is added to skipped.
 func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionID]bool, marksOnly, repeat bool) (*manifest.Tail, []error) {
 	tail := &manifest.Tail{Header: b.cfg.Layout.Header(), Series: b.cfg.Series, Created: b.cfg.Now().UnixMilli(), Data: b.data}
-	b.began, b.late = b.cfg.Now(), false
+	b.began, b.late, b.resumed = b.cfg.Now(), false, map[record.TopicID]bool{}
 	var faults []error
 	var open []manifest.Extent // extents that only repeat which transactions are open, or how far the log is
 	list, moved, full := b.rotated(), 0, false
@@ -159,7 +161,7 @@ func (b *tailBuilder) collect(ctx context.Context, skipped map[record.PartitionI
 		held := marksOnly || marks.CopyDisabled
 		before := len(tail.Data)
 		if !held && !skipped[id] && x.Base < x.HighWatermark {
-			if b.takes(p.Source, x.Base, tail) {
+			if b.takes(p.Source, x.Base, tail) && b.mayResume(&x) {
 				if err := b.addBatches(ctx, p.Source, &x, tail); err != nil {
 					faults, skipped[id] = append(faults, fmt.Errorf("tail of %s-%d: %w", x.Topic, id.Partition, err)), true
 					continue
@@ -238,6 +240,22 @@ func (b *tailBuilder) takes(src Source, from record.Offset, tail *manifest.Tail)
 	late := b.cfg.Now().Sub(b.began) > backlogTime && len(src.Sealed(from)) > 1
 	b.late = b.late || late
 	return !late
+}
+
+// mayResume limits the partitions that no earlier object of this term has brought up to date. After a
+// start, each of thousands has batches that must come from the disk. After backlogTime, an object
+// takes only one more of each topic, so a small topic does not wait for a large one.
+func (b *tailBuilder) mayResume(x *manifest.Extent) bool {
+	last, known := b.sent[x.Partition]
+	if known && last.epoch == x.Epoch && last.next >= last.hw || b.cfg.Now().Sub(b.began) <= backlogTime {
+		return true
+	}
+	if b.resumed[x.Partition.Topic] {
+		b.late = true
+		return false
+	}
+	b.resumed[x.Partition.Topic] = true
+	return true
 }
 
 // addBatches appends the partition's committed batches from x.Base on to the object, and completes

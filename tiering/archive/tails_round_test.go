@@ -341,3 +341,35 @@ func TestNewRecordsDoNotWaitForManyTinySegments(t *testing.T) {
 		w.wantComplete(n)
 	}
 }
+
+// After a start, each partition of a large topic needs a slow read of its active segment.
+func TestSmallTopicDoesNotWaitForManyResumingPartitions(t *testing.T) {
+	const many = 40
+	w := newRoundWorld(t, many+1)
+	list, large := slices.Clone(w.Set.List()), w.ID
+	w.ID = record.TopicID{8}
+	w.Boot(w.Mem)
+	w.Step()
+	list[many] = w.Set.List()[many]
+	for n := range list {
+		list[n].Source = slowLog{list[n].Source, &w.Clock}
+		w.Fill(n, 1)
+	}
+	w.Tails = archive.NewTails(archive.TailsConfig{Store: w.store, Layout: w.Layout, Series: manifest.Series{Node: 1, Boot: 3}, Now: w.Now,
+		Partitions: func() []archive.HostedPartition { return list }})
+	began, objects := w.Clock, 0
+	res, err := w.Tails.Round(t.Context(), false, func(u *archive.TailUpload) {
+		w.send(u)
+		if objects++; objects == 1 && w.Clock.Sub(began) > time.Second {
+			t.Errorf("the first object took %s", w.Clock.Sub(began))
+		}
+		w.wantComplete(many)
+	})
+	if err != nil || res.Holdup != archive.NoHoldup {
+		t.Fatalf("%+v, %v", res, err)
+	}
+	w.ID = large
+	for n := range many {
+		w.wantComplete(n)
+	}
+}
