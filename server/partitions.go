@@ -90,8 +90,8 @@ func (b *Broker) pin(id record.PartitionID) (record.Offset, bool) {
 	return b.tables.Pin(id)
 }
 
-// sweep deletes the journal entries of replicas that this broker no longer has, and begins to delete
-// their files. The controller's view must be the newest.
+// sweep deletes the journal entries of replicas that this broker no longer has, and begins to
+// delete their files. The controller's view must be the newest.
 func (b *Broker) sweep() {
 	if b.member.New {
 		return // the view may be that of a new cluster: sweep would delete everything

@@ -51,8 +51,8 @@ func (ps *Set) Sweep(v *cluster.View) error {
 	return errors.Join(append(errs, forgets.Wait())...)
 }
 
-// RemoveLeftovers deletes the folders that Sweep has found, until ctx ends. A Sync waits for at most
-// one partition.
+// RemoveLeftovers deletes the folders that Sweep has found, until ctx ends. A Sync waits for at
+// most one partition.
 func (ps *Set) RemoveLeftovers(ctx context.Context) error {
 	var errs []error
 	for id := range ps.leftovers.Range {
@@ -66,8 +66,8 @@ func (ps *Set) RemoveLeftovers(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// removeLeftoversOf must succeed before a new replica of the partition opens: that one would use the
-// old segments, and lose its own to RemoveLeftovers. It needs syncing.
+// removeLeftoversOf must succeed before a new replica of the partition opens: that one would use
+// the old segments, and lose its own to RemoveLeftovers. It needs syncing.
 func (ps *Set) removeLeftoversOf(id record.PartitionID) error {
 	found, _ := ps.leftovers.Load(id)
 	folders, _ := found.([]leftover)

@@ -242,8 +242,8 @@ func (b *tailBuilder) takes(src Source, from record.Offset, tail *manifest.Tail)
 	return !late
 }
 
-// mayResume limits the partitions that no earlier object of this term has brought up to date. After a
-// start, each of thousands has batches that must come from the disk. After backlogTime, an object
+// mayResume limits the partitions that no earlier object of this term has brought up to date. After
+// a start, each of thousands has batches that must come from the disk. After backlogTime, an object
 // takes only one more of each topic, so a small topic does not wait for a large one.
 func (b *tailBuilder) mayResume(x *manifest.Extent) bool {
 	last, known := b.sent[x.Partition]

@@ -33,7 +33,7 @@ func TestListOfManyStates(t *testing.T) {
 	})
 }
 
-// The callback deletes all groups, which would hang under their lock. Only the copied piece remains.
+// The callback deletes all groups, which would hang under their lock. Only the first piece remains.
 func TestEachOffsetCopiesPiecesAndFreesTheLock(t *testing.T) {
 	const groups = 5000
 	w := newWorld(t)
