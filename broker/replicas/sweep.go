@@ -19,8 +19,9 @@ type leftover struct {
 	folder string
 }
 
-// Sweep finds such replicas, and forgets their groups, which would keep files of the journal in use
-// for ever. It leaves their folders to RemoveLeftovers, because 100,000 segments can take a minute.
+// Sweep finds the replicas whose removal was interrupted. It forgets their groups, which would keep
+// files of the journal in use for ever. It leaves their folders to RemoveLeftovers, because 100,000
+// segments can take a minute.
 // Call it once, after the first Sync, with the newest view of the controller.
 func (ps *Set) Sweep(v *cluster.View) error {
 	ps.syncing.Lock()

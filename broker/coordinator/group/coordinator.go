@@ -201,7 +201,7 @@ func (c *Coordinator) DeleteTopics(names []string) {
 // EachOffset calls fn with the committed offsets of all groups that this coordinator serves, in no
 // order. Share groups finish records in any order. They count as if the finished ones were the
 // first. shared is set for share groups. fn runs without the lock of all groups: next to a flood, a
-// pass over 490,000 offsets can take ten seconds. Each group is from one moment.
+// pass over 490,000 offsets can take ten seconds. A group is copied as a whole.
 func (c *Coordinator) EachOffset(fn func(group, topic string, partition int32, committed record.Offset, shared bool)) {
 	const pieceMin = 4096 // groups and offsets that are copied under one lock
 	var piece []lagOffset
