@@ -61,12 +61,16 @@ func (s *Server) addPartitionsToTxn(ctx context.Context, r *request, m *kmsg.Add
 	refused := false
 	for _, t := range m.Topics {
 		topic := kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic}
+		partitions, topicErr := 0, denied
+		if denied == nil {
+			partitions, topicErr = s.addable(r, t.Topic)
+		}
 		for _, p := range t.Partitions {
 			r.nextPartition()
 			one := kmsg.AddPartitionsToTxnResponseTopicPartition{Partition: p, ErrorCode: kerr.OperationNotAttempted.Code}
-			err := denied
-			if err == nil {
-				err = s.addable(r, t.Topic, p)
+			err := topicErr
+			if err == nil && (p < 0 || int(p) >= partitions) {
+				err = refuse(kerr.UnknownTopicOrPartition, fmt.Sprintf("topic %s has %d partitions", t.Topic, partitions))
 			}
 			if err != nil {
 				one.ErrorCode, _ = s.code(r, err)
@@ -85,15 +89,12 @@ func (s *Server) addPartitionsToTxn(ctx context.Context, r *request, m *kmsg.Add
 // addBatchMin is the version from which brokers ask, for several transactions.
 const addBatchMin = 4
 
-// addable says why a client cannot bring a partition into a transaction.
-func (s *Server) addable(r *request, topic string, partition int32) error {
+// addable returns how many partitions a topic has, or why a transaction may add none of them.
+func (s *Server) addable(r *request, topic string) (partitions int, err error) {
 	t, err := s.resolveFor(r, auth.Write, cutName(topic), record.TopicID{}, false)
 	if err == nil {
 		// The transaction will append its marker there. AddOffsetsToTxn adds a group's offsets.
 		err = r.mayAppendTo(t)
 	}
-	if err == nil && (partition < 0 || int(partition) >= len(t.partitions)) {
-		err = refuse(kerr.UnknownTopicOrPartition, fmt.Sprintf("topic %s has %d partitions", topic, len(t.partitions)))
-	}
-	return err
+	return len(t.partitions), err
 }
