@@ -208,10 +208,12 @@ func (c *core) Loaded(now time.Time) {
 	c.load, c.loading = loader{}, false
 	for id, offsets := range l.offsets { // each group by itself: the order shows nowhere
 		if len(offsets) > 0 {
-			g := c.newGroup(id, payer{}, now)
+			g, bytes := c.newGroup(id, payer{}, now), int64(0)
 			for p, o := range offsets {
-				g.keep(p, o)
+				bytes += offsetBytes(id, p, o)
 			}
+			g.offsets, g.deleted.offsets = offsets, l.deletedOffsets[id]
+			g.storage.set(&g.stored, g.stored.payer, g.stored.bytes+bytes)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.meta)) {
