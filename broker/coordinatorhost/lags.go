@@ -17,6 +17,9 @@ const (
 	// LagsEvery is how often the lag of consumer groups is looked at, more often
 	// than most scrapers come. A scrape shows what was found, however many groups there are.
 	LagsEvery = 10 * time.Second
+	// The passes over half a million offsets take over a second. After them, the measurement pauses
+	// lagsPause times as long if that exceeds LagsEvery, but at most for lagsPauseMax.
+	lagsPause, lagsPauseMax = 40, time.Minute
 	// lagsMax bounds what is shown: a broker coordinates as many groups as clients
 	// make, and each topic that a group reads is two time series.
 	lagsMax = 1000
@@ -31,6 +34,7 @@ type lags struct {
 	// without a leader gets no records. Guarded by stepping.
 	starts, ends map[record.PartitionID]record.Offset
 	stepping     sync.Mutex
+	pausedUntil  time.Time // see lagsPause
 
 	mu      sync.Mutex // guards what follows
 	shown   []groupLag // the largest, at most lagsMax
@@ -68,6 +72,9 @@ func (c *Coordinators) Metrics() metrics.Collector {
 func (l *lags) step(ctx context.Context, c *Coordinators) {
 	l.stepping.Lock()
 	defer l.stepping.Unlock()
+	if time.Now().Before(l.pausedUntil) {
+		return
+	}
 	read := map[record.TopicID]bool{}
 	// An offset can only be called too high by an end that is newer than the commit. So those above
 	// the last known ends are compared with the ends that are fetched now.
@@ -112,6 +119,9 @@ func (l *lags) step(ctx context.Context, c *Coordinators) {
 	sums := newLagSums(starts, ends, time.Now())
 	c.eachOffset(sums.add)
 	sums.addUncommitted()
+	if pause := lagsPause * time.Since(sums.now); pause > LagsEvery {
+		l.pausedUntil = time.Now().Add(min(pause, lagsPauseMax))
+	}
 	l.show(sums.found, ahead)
 	trails := extend(l.trails, sums.marks)
 	l.mu.Lock()
@@ -171,7 +181,7 @@ func (l *lags) metrics() metrics.Collector {
 	return metrics.Collector{
 		metrics.Gauges("group_lag_records",
 			"Records of a topic that a consumer group has not committed yet, also in partitions without a commit, or that a share group "+
-				"has not finished. The group's coordinator reports it, every ten seconds.",
+				"has not finished. The group's coordinator reports it, every ten seconds, or up to a minute with very many offsets.",
 			labels, read(func(l *groupLag) record.Offset { return l.sum })),
 		metrics.Gauges("group_lag_records_max", "The same for the partition with the highest lag.",
 			labels, read(func(l *groupLag) record.Offset { return l.most })),
