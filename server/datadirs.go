@@ -50,7 +50,7 @@ func (b *Broker) openJournals(context.Context) error {
 		},
 	}
 	if n := b.member.Network; n != nil {
-		cfg.Transport, cfg.Answers, cfg.RoundTrip = n, n.Answers, n.RoundTrip
+		cfg.Transport, cfg.Answers, cfg.RoundTrip, cfg.OnOverload = n, n.Answers, n.RoundTrip, n.ExpectDelays
 	}
 	var err error
 	if b.dataDirs, err = replicas.OpenDirs(cfg, b.dirs); err != nil {

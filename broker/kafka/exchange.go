@@ -73,7 +73,7 @@ func (r *request) nextPartition() {
 	if r.from == nil {
 		return
 	}
-	r.step.Next(func() {
+	r.step.Next(r.from.counted.Load().client, func() {
 		if u := r.quotaUsage; u != nil && !u.begun.IsZero() { // the wait does not count for the client's quota
 			u.stop()
 			defer u.start()
@@ -183,7 +183,8 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 	}
 	msg = kmsg.RequestForKey(h.key)
 	msg.SetVersion(h.version)
-	if err := guard.Call(func() error { return msg.ReadFrom(body) }); err != nil {
+	fair.Compute(c.counted.Load().client, func() { err = guard.Call(func() error { return msg.ReadFrom(body) }) })
+	if err != nil {
 		held.release()
 		return nil, held, fmt.Errorf("%w: body of %s v%d: %v", errMalformed, apiName(h.key), h.version, err)
 	}

@@ -70,6 +70,10 @@ func (p *failureDetector) tick(now int64) {
 	p.ticked = now
 }
 
+// expectDelays widens the window before an answer is late. An overload can begin so suddenly that
+// its first silence exceeds the usual window.
+func (p *failureDetector) expectDelays(now int64) { p.widen(2*p.window, now) }
+
 // widen adapts the window to a silence that has just ended.
 func (p *failureDetector) widen(silence, now int64) {
 	if now >= p.calmAt {

@@ -89,3 +89,13 @@ func TestOwnPauseIsNoSilenceOfThePeer(t *testing.T) {
 		}
 	}
 }
+
+func TestOverloadWidensTheWindowInAdvance(t *testing.T) {
+	p := newFailureDetector(100)
+	p.connect(7)
+	p.echo(0, 0)
+	p.say(7, 1, true, 0)
+	if p.expectDelays(0); !p.up(399) || p.up(400) || p.windowAt(calmWindows*100) != 100 {
+		t.Errorf("the window is %d, and later %d; want 400 and 100", p.windowAt(0), p.windowAt(calmWindows*100))
+	}
+}

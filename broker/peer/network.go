@@ -38,6 +38,7 @@ type Network struct {
 	lines            *loglimit.Lines
 	refused          atomic.Int64 // connections that were refused
 	stray            atomic.Int64 // Raft messages to brokers that are not peers
+	delaysUntil      atomic.Int64 // see ExpectDelays
 
 	handlersMu sync.RWMutex // guards what follows
 	calls      map[Method]CallHandler
@@ -373,6 +374,10 @@ func (n *Network) RoundTrip(node int32) time.Duration {
 	}
 	return 0
 }
+
+// ExpectDelays reports that brokers are overloaded. For about a minute, a peer can then be silent
+// for four times as long as usual before it is down. It takes no lock.
+func (n *Network) ExpectDelays() { n.delaysUntil.Store(n.now() + int64(time.Second)) }
 
 // Watch calls fn when a peer goes up or down, first for those that are up. There is one call at a
 // time, in order. A process that was restarted is first down with its old boot id, and then up with

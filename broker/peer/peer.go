@@ -211,6 +211,9 @@ func (p *peer) tick() {
 	now := p.n.now()
 	p.mu.Lock()
 	p.failureDetector.tick(now)
+	if now < p.n.delaysUntil.Load() {
+		p.failureDetector.expectDelays(now)
+	}
 	all := now-p.linksAt >= int64(p.n.cfg.linkBeatEvery)
 	if all {
 		p.linksAt = now

@@ -32,11 +32,12 @@ type DirsConfig struct {
 	JournalFileBytes int64
 	// Flushed is called after each flush of a journal.
 	Flushed func(dir string, took time.Duration)
-	// Transport, Answers and RoundTrip are those of multiraft.Config.
-	Transport multiraft.Transport
-	Answers   func(node int32, within time.Duration) bool
-	RoundTrip func(node int32) time.Duration
-	Log       *slog.Logger
+	// Transport, Answers, RoundTrip and OnOverload are those of multiraft.Config.
+	Transport  multiraft.Transport
+	Answers    func(node int32, within time.Duration) bool
+	RoundTrip  func(node int32) time.Duration
+	OnOverload func()
+	Log        *slog.Logger
 }
 
 // A start opens the replicas of a broker in this order:
@@ -198,7 +199,7 @@ func (ds *Dirs) openHost(d *Dir, recovered []journal.Group) (err error) {
 		// More than spillShare of pendingShare, so that the segments loop writes such entries early.
 		UnwrittenBytesMax: pendingMax(ds.cfg.Memory) / 4 * 3,
 		InstallsMax:       max(multiraft.InstallsMaxDefault/n, 1),
-		Transport:         ds.cfg.Transport, Answers: ds.cfg.Answers, RoundTrip: ds.cfg.RoundTrip,
+		Transport:         ds.cfg.Transport, Answers: ds.cfg.Answers, RoundTrip: ds.cfg.RoundTrip, OnOverload: ds.cfg.OnOverload,
 		OnFlush: func(took time.Duration) { ds.cfg.Flushed(d.Path, took) },
 		OnDead: func(err error) {
 			select {

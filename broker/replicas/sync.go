@@ -192,8 +192,17 @@ func sideBySide(n int, do func(i int)) {
 	_ = workers.Wait() // do returns no errors
 }
 
-// startAll opens and starts replicas. It returns one error for each, nil for those that run.
+// startAll opens and starts replicas. It reorders missing, and returns one error for each, nil for
+// those that run.
 func (ps *Set) startAll(missing []missingReplica) []error {
+	// The brokers' own state comes first. It then has its leaders before thousands of elections begin.
+	late := func(r missingReplica) int {
+		if ps.brokerState(r.topic.Name) {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(missing, func(a, b missingReplica) int { return late(a) - late(b) })
 	opened, errs := make([]*openedReplica, len(missing)), make([]error, len(missing))
 	done := make([]atomic.Int32, len(missing)/startChunk+1) // of each chunk
 	sideBySide(len(missing), func(i int) {

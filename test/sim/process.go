@@ -242,11 +242,18 @@ func (proc *process) groupConfig(id record.PartitionID, p *partition.Partition, 
 func (proc *process) tick(every time.Duration) {
 	proc.w.add(every, event{process: proc, front: true, run: func() {
 		for _, d := range proc.dirs.all {
+			d.raft.SetOverloaded(proc.w.overloaded())
 			d.raft.Tick()
 		}
 		proc.stepSoon()
 		proc.tick(every)
 	}})
+}
+
+// overloaded makes idle leaders doze: in one seed of four, and for half of the time before the
+// epilogue.
+func (w *world) overloaded() bool {
+	return w.cfg.Seed%4 == 3 && !w.closing && w.now.Sub(w.start)/(10*time.Second)%2 == 1
 }
 
 func (proc *process) partitionConfig(id record.PartitionID) partition.Config {

@@ -73,7 +73,7 @@ const (
 type Config struct {
 	// Node is this broker's id.
 	Node int32
-	// Shards is the number of loops; 0 is 1.
+	// Shards is the number of loops; 0 is 1. A Host has a further one (routes.go).
 	Shards int
 	// Journal makes writes durable. Recovered is what it contained when it was opened, sorted by id.
 	// The owner of the journal closes it after the host.
@@ -94,6 +94,9 @@ type Config struct {
 	// RoundTrip returns how long another broker takes to answer, 0 if that is unknown. Leaders request
 	// longer leases of voters that are far away (lease.go). nil is allowed.
 	RoundTrip func(node int32) time.Duration
+	// OnOverload is called at each tick while this broker or another one is overloaded (doze.go). It
+	// must not block. nil is allowed.
+	OnOverload func()
 	// TickEvery is the length of Raft's tick (0: TickEveryDefault). Followers notice a silent leader
 	// after 10 to 20 ticks, or up to three times as many while answers are late. They notice a dead
 	// broker when PeerDown is called.
@@ -276,7 +279,8 @@ type GroupConfig struct {
 	// They must be few. The controller needs that, because it deletes topics. Its users check only
 	// Ready, so the leader loses that after a stall (unconfirmed.go), and its timeouts never grow.
 	Essential bool
-	// CopiesFirst: all users depend on the group, so its install passes those that wait.
+	// CopiesFirst: all users depend on the group, so its install passes those that wait. It never
+	// dozes, and shares its loop only with such groups and essential ones.
 	CopiesFirst bool
 	// FloorTerm: the terms of a group that the journal does not know begin above this one. A restore
 	// sets it to the highest leader epoch in the bucket.

@@ -17,7 +17,13 @@ const (
 	congestedTicks = leaseTicks - heartbeatTicks
 	// A slow pass with fewer tasks and messages has another cause, such as the disk.
 	congestedWorkMin = 256
+	// Each client may take between rateMin and rateMax steps a second. Above that there is no limit.
+	rateMin, rateMax = 250, 64_000
 )
+
+func newThrottle() *fair.Throttle {
+	return &fair.Throttle{RateMin: rateMin, RateMax: rateMax, Burst: 50 * time.Millisecond}
+}
 
 // noteCongestion measures a pass from the arrival of its oldest item. A broker without others has
 // no leases to protect.
@@ -26,7 +32,7 @@ func (h *Host) noteCongestion(l *shardLoop, w *work) {
 		return
 	}
 	since, now := time.Duration(l.inbox.pace.pass.Load()), time.Duration(h.now())
-	if now-since <= congestedTicks*h.cfg.TickEvery || !h.throttle.congested(h.opened.Add(since), h.opened.Add(now)) {
+	if now-since <= congestedTicks*h.cfg.TickEvery || !h.throttle.Congested(h.opened.Add(since), h.opened.Add(now)) {
 		return
 	}
 	h.congestedAt.Store(int64(now))
@@ -40,7 +46,7 @@ func (h *Host) noteCongestion(l *shardLoop, w *work) {
 // Congested reports whether a loop was congested in the last ten seconds. It takes no lock.
 func (h *Host) Congested() bool {
 	at := h.congestedAt.Load()
-	return at != 0 && h.now()-at < int64(calmAfter)
+	return at != 0 && h.now()-at < int64(fair.CalmAfter)
 }
 
 const congestedContext = "congested"
@@ -55,9 +61,9 @@ func CongestionNotice(from, to int32, lasted time.Duration) Message {
 func (h *Host) receiveNotices(messages []Message) {
 	for i := range messages {
 		if m := &messages[i]; m.To == 0 && string(m.Context) == congestedContext {
-			t, _ := h.peerThrottles.LoadOrStore(int32(m.Index), new(clientThrottle))
+			t, _ := h.peerThrottles.LoadOrStore(int32(m.Index), newThrottle())
 			now := h.opened.Add(time.Duration(h.now()))
-			t.(*clientThrottle).congested(now.Add(-time.Duration(m.RejectHint)), now)
+			t.(*fair.Throttle).Congested(now.Add(-time.Duration(m.RejectHint)), now)
 		}
 	}
 }
@@ -77,21 +83,21 @@ func ProposalSteps(bytes int, pause time.Duration) int {
 
 // ProposalDelay counts one step of a client, and returns how long the caller must wait before it.
 // That is 0 unless the loops are congested and this client is among the busiest.
-func (h *Host) ProposalDelay(c fair.Client) time.Duration { return h.delay(&h.throttle, c) }
+func (h *Host) ProposalDelay(c fair.Client) time.Duration { return h.delay(h.throttle, c) }
 
 // PeerDelay is ProposalDelay for work that a client causes on another broker.
 func (h *Host) PeerDelay(c fair.Client, node int32) time.Duration {
 	if t, ok := h.peerThrottles.Load(node); ok {
-		return h.delay(t.(*clientThrottle), c)
+		return h.delay(t.(*fair.Throttle), c)
 	}
 	return 0
 }
 
-func (h *Host) delay(t *clientThrottle, c fair.Client) time.Duration {
-	if !t.on.Load() {
+func (h *Host) delay(t *fair.Throttle, c fair.Client) time.Duration {
+	if !t.On() {
 		return 0
 	}
-	delay := t.take(h.opened.Add(time.Duration(h.now())), c.Owner())
+	delay := t.Take(h.opened.Add(time.Duration(h.now())), c.Owner(), 1)
 	h.stats.throttled.Add(int64(delay))
 	return delay
 }
@@ -100,11 +106,11 @@ func (h *Host) delay(t *clientThrottle, c fair.Client) time.Duration {
 // and still does.
 func (h *Host) Overloaded(period time.Duration) (nodes []int32) {
 	now := h.opened.Add(time.Duration(h.now()))
-	if h.throttle.slowedFor(now) > period {
+	if h.throttle.SlowedFor(now) > period {
 		nodes = append(nodes, h.cfg.Node)
 	}
 	for node, t := range h.peerThrottles.Range {
-		if t.(*clientThrottle).slowedFor(now) > period {
+		if t.(*fair.Throttle).SlowedFor(now) > period {
 			nodes = append(nodes, node.(int32))
 		}
 	}

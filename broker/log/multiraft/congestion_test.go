@@ -98,7 +98,7 @@ func TestOtherBrokersLearnOfCongestion(t *testing.T) {
 				t.Errorf("broker %d reports %v as overloaded", h.cfg.Node, got)
 			}
 		}
-		if time.Sleep(calmAfter); busy.Congested() {
+		if time.Sleep(fair.CalmAfter); busy.Congested() {
 			t.Error("the congestion does not end")
 		}
 	})

@@ -54,12 +54,13 @@
 // replace theirs (quiesce.go). When a leader may serve reads is explained in lease.go, for quiesced
 // groups in quiesce.go. What happens when a broker is lost is in lost_broker.go. Leases and
 // timeouts grow while brokers answer late (late_answers.go). If answers take longer than any lease,
-// readers wait for them (late_reads.go).
+// readers wait for them (late_reads.go). In an overload, idle leaders doze (doze.go).
 //
 // # Goroutines and locks
 //
 // A Host has one loop per shard, which processes its inbox (tasks, messages, ticks, results of
 // flushes), one for the journal, which gets the batches of the shards, and one for the clock.
+// The groups that all users depend on have a shard of their own (routes.go).
 // Host.mu guards which groups exist, inbox.mu a queue. Neither is held while other code is called.
 // Queues, uncommitted bytes and entries in memory (memory.go) have limits. At a limit, callers get
 // ErrBusy.

@@ -318,6 +318,7 @@ func (g *Group) stop(err error) {
 	if g.quiescence.quiesced {
 		g.quiescence.quiesced = false
 		s.stats.quiesced.Add(-1)
+		g.endDoze()
 	}
 	s.forget(g)
 	// In a group with other members, one of them becomes leader.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidewater/broker/log/journal"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -17,10 +18,11 @@ type Host struct {
 	state       journalState
 	stats       counters
 	loops       []*shardLoop
+	routes      routes
 	writer      journalWriter
-	throttle    clientThrottle // see congestion.go
+	throttle    *fair.Throttle // see congestion.go
 	congestedAt atomic.Int64   // the time of Host.now at the last congestion; 0 for never
-	// peerThrottles has a *clientThrottle for the id of each broker that has reported congestion.
+	// peerThrottles has a *fair.Throttle for the id of each broker that has reported congestion.
 	peerThrottles sync.Map
 	// batches are the writes for the journal's loop. That loop never waits for a shard, so a shard that
 	// blocks on this channel continues eventually.
@@ -66,7 +68,7 @@ func Open(cfg Config) (*Host, error) {
 	}
 	known := cfg.takeRecovered()
 	h := &Host{cfg: cfg, known: known, halted: map[record.PartitionID]*HaltedReplica{},
-		closing: make(chan struct{}), opened: time.Now()}
+		closing: make(chan struct{}), opened: time.Now(), throttle: newThrottle()}
 	h.clock.Store(h.now())
 	h.state.now = h.now
 	h.state.gone = h.forget
@@ -75,8 +77,9 @@ func Open(cfg Config) (*Host, error) {
 		_ = h.loopOf(s).inbox.put(item{call: func(*shard) { fn() }}, 0)
 	}
 	h.writer = journalWriter{cfg: &h.cfg, state: &h.state, stats: &h.stats}
-	h.batches = make(chan *shardWrites, cfg.Shards*batchesInFlightMax)
-	for range cfg.Shards {
+	h.routes.shards = cfg.Shards
+	h.batches = make(chan *shardWrites, (cfg.Shards+1)*batchesInFlightMax)
+	for range cfg.Shards + 1 {
 		h.loops = append(h.loops, &shardLoop{shard: newShard(&h.cfg, &h.state, &h.stats), inbox: newInbox(cfg.QueueMax, h.now)})
 	}
 	for _, l := range h.loops {
@@ -104,7 +107,7 @@ func (h *Host) Close() error {
 	return nil
 }
 
-func (h *Host) loop(id record.PartitionID) *shardLoop { return h.loops[shardOf(id, len(h.loops))] }
+func (h *Host) loop(id record.PartitionID) *shardLoop { return h.loops[h.routes.of(id)] }
 
 // Recovered returns what the journal has of a group that was not started yet. State machines use it
 // when they open.
@@ -161,8 +164,11 @@ func (h *Host) start(s *shard, gc *GroupConfig) error {
 func (h *Host) StartAll(gcs []GroupConfig) []error {
 	errs := make([]error, len(gcs))
 	of := make([][]int, len(h.loops))
+	h.mu.Lock()
+	h.routes.add(gcs)
+	h.mu.Unlock()
 	for i := range gcs {
-		loop := shardOf(gcs[i].ID, len(h.loops))
+		loop := h.routes.of(gcs[i].ID)
 		of[loop] = append(of[loop], i)
 	}
 	var wg sync.WaitGroup
@@ -249,7 +255,7 @@ func (h *Host) DoWithin(id record.PartitionID, wait time.Duration, task func(*Gr
 func (h *Host) Receive(messages []Message) {
 	h.receiveNotices(messages)
 	for i, l := range h.loops {
-		if dropped := l.inbox.receive(messages, i, len(h.loops)); dropped > 0 {
+		if dropped := l.inbox.receive(messages, func(id record.PartitionID) bool { return h.routes.of(id) == i }); dropped > 0 {
 			h.stats.dropped.Add(int64(dropped))
 		}
 	}
@@ -477,6 +483,7 @@ func (h *Host) runClock() {
 		select {
 		case <-ticker.C:
 			h.beat()
+			h.noteOverload()
 			if h.stats.ticking.Load() == 0 {
 				continue
 			}

@@ -3,6 +3,8 @@ package multiraft
 import (
 	"sync"
 	"time"
+
+	"tidewater/internal/record"
 )
 
 // item is one piece of work for a shard: either task or call is set. Items are values, so queueing
@@ -100,14 +102,14 @@ func (b *inbox) offer(it item) (<-chan struct{}, error) {
 	return nil, nil
 }
 
-// receive queues the messages that are for shard me of n. It returns how many were dropped.
-func (b *inbox) receive(messages []Message, me, n int) (dropped int) {
+// receive queues the messages for the groups that are mine. It returns how many were dropped.
+func (b *inbox) receive(messages []Message, mine func(record.PartitionID) bool) (dropped int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	before := len(b.messages)
 	for i := range messages {
 		m := &messages[i]
-		if n > 1 && shardOf(m.Group, n) != me {
+		if !mine(m.Group) {
 			continue
 		}
 		bytes := dataBytes(m.Entries)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/internal/record"
 )
@@ -29,7 +30,7 @@ const awaitEvery, awaitGrowth = 5 * time.Millisecond, 16
 // If so, a Ready leader may serve a request of that time although it is Unconfirmed. AwaitMajority
 // waits while the replica leads, until wait has passed since arrived or ctx ends.
 func (h *Host) AwaitMajority(ctx context.Context, id record.PartitionID, arrived time.Time, wait time.Duration) bool {
-	l := h.leaseOf(id)
+	l, roused := h.leaseOf(id), false
 	for l != nil {
 		answered := l.answered.Load()
 		if answered == notLeading {
@@ -39,6 +40,7 @@ func (h *Host) AwaitMajority(ctx context.Context, id record.PartitionID, arrived
 		if answered > max(int64(arrived.Sub(h.opened)), unanswered) || !h.Unconfirmed(id) {
 			return true
 		}
+		roused = roused || l.dozing.Load() && h.disturb(id, fair.ClientOf(ctx), rouseSteps, (*Group).rouseIfDozing)
 		age := time.Since(arrived)
 		if age >= wait || loop.Sleep(ctx, max(awaitEvery, age/awaitGrowth)) != nil {
 			break

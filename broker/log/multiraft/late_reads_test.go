@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -20,11 +21,9 @@ type slowHosts struct {
 
 // Send implements Transport.
 func (s *slowHosts) Send(messages []Message) {
-	for _, m := range messages {
-		if dark := s.dark.Load(); m.Node != dark && int32(m.From) != dark {
-			time.AfterFunc(time.Duration(s.delay.Load()), func() { s.hosts.Send([]Message{m}) })
-		}
-	}
+	dark := s.dark.Load()
+	kept := slices.DeleteFunc(slices.Clone(messages), func(m Message) bool { return m.Node == dark || int32(m.From) == dark })
+	time.AfterFunc(time.Duration(s.delay.Load()), func() { s.hosts.Send(kept) })
 }
 
 // startSlowHosts starts one group. ready gets the brokers of its later leaders.

@@ -71,6 +71,8 @@ type lease struct {
 	// asked: a reader was refused while the leader was quiesced, and the leader was not told yet
 	// (refused).
 	asked atomic.Bool
+	// dozing: the leader has no clock, but until still is what its members have promised (doze.go).
+	dozing atomic.Bool
 	// single is Group.single. No other replica can lead then, however long the loop stalls.
 	single atomic.Bool
 }
@@ -262,7 +264,7 @@ func (g *Group) hearAnswer(m *raftpb.Message) {
 func (g *Group) renewLease() {
 	// The lease of a quiesced leader depends on brokers. While leadership is being transferred there is
 	// no lease.
-	if !g.lead.Leading || g.quiescence.quiesced || g.renewal.ceding > 0 {
+	if !g.lead.Leading || g.quiescence.quiesced && !g.lease.dozing.Load() || g.renewal.ceding > 0 {
 		return
 	}
 	// Once a majority answered a heartbeat that was sent after the group woke, the brokers' answers are

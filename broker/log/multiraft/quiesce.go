@@ -26,6 +26,8 @@ import (
 // The leader must stop last. A follower whose clock still runs would miss the heartbeats and elect
 // another leader, while clients still read from the old one, which relies on its lease.
 //
+// In an overload, the answers come too late for that. The leader then dozes instead (doze.go).
+//
 // A woken leader sends heartbeats at once, which wake its followers. A follower that another
 // replica woke also wakes its leader.
 //
@@ -127,12 +129,20 @@ func (g *Group) tickGroup() {
 
 // tickIdle makes a leader that has been idle for long enough ask its followers to quiesce.
 func (g *Group) tickIdle() {
+	if g.quiescence.idle >= dozeAfterTicks && g.mayDoze() {
+		g.quiescence.idle = 0 // until the next try
+		g.doze()
+		return
+	}
 	// Do not ask close to a heartbeat. The heartbeat, or its answers, would wake the replicas that have
 	// just agreed.
 	calm := g.quiescence.sinceBeat >= 2 && g.quiescence.sinceBeat < heartbeatTicks
 	if g.quiescence.idle >= quiesceTicks && g.lead.Leading && calm {
 		g.quiescence.idle = quiesceTicks - quiesceRetryTicks
-		g.askQuiesce()
+		// Without followers on live brokers, nobody has to agree.
+		if g.askQuiesce() {
+			g.quiesceWithAll()
+		}
 	}
 }
 
@@ -162,11 +172,11 @@ func (g *Group) mayQuiesce() bool {
 	return rest
 }
 
-// askQuiesce asks the followers on live brokers to quiesce, if there is nothing to do.
-func (g *Group) askQuiesce() {
+// askQuiesce asks the followers on live brokers to quiesce. It returns false if work is left.
+func (g *Group) askQuiesce() (asked bool) {
 	term, err := g.log.Term(g.applied)
 	if err != nil || !g.mayQuiesce() {
-		return
+		return false
 	}
 	// The time identifies this request in the answers. It is sent in RejectHint, which is free, since
 	// Raft never gets these messages. Any other message to a member clears
@@ -178,8 +188,7 @@ func (g *Group) askQuiesce() {
 				Index: g.applied, LogTerm: term, Commit: g.applied, RejectHint: g.quiescence.asked, Context: []byte(quiesceContext)})
 		}
 	}
-	// Without followers on live brokers, nobody has to agree.
-	g.quiesceWithAll()
+	return true
 }
 
 // hearQuiesced counts a follower that stopped its clock. Answers to an earlier request do not
@@ -201,9 +210,8 @@ func (g *Group) quiesceWithAll() {
 	g.quiesce()
 }
 
-// quiesce stops the clock of this replica.
+// quiesce stops the clock of a replica whose group agrees to that.
 func (g *Group) quiesce() {
-	g.quiescence.quiesced, g.clock = true, raftClock{}
 	// From now on, the leader of this follower relies on the answers of this broker.
 	g.quiescence.leaderQuiesced = !g.lead.Leading
 	if g.lead.Leading {
@@ -212,6 +220,13 @@ func (g *Group) quiesce() {
 		g.relyOnBrokers()
 	}
 	g.leaseFrom(forever)
+	if !g.endDoze() {
+		g.stopClock()
+	}
+}
+
+func (g *Group) stopClock() {
+	g.quiescence.quiesced, g.clock = true, raftClock{}
 	g.shard.stats.quiesced.Add(1)
 	// All members on live brokers have the whole log, so no entries are kept in memory for them.
 	g.drop(true)
@@ -238,7 +253,7 @@ func (g *Group) receiveQuiesce(m *raftpb.Message) bool {
 		g.handle()
 		// A follower that is quiesced already does not answer. If its first answer was lost, the leader's
 		// next heartbeat wakes it, and the leader asks again later.
-		if g.stopped != nil || m.Term < g.hard.Term || g.quiescence.quiesced {
+		if g.stopped != nil || m.Term < g.hard.Term || g.quiescence.quiesced && !g.agreesInTime() {
 			return true
 		}
 		// To the leader, this is a follower's "yes".
@@ -273,6 +288,7 @@ func (g *Group) wake() {
 	g.quiescence.quiesced, g.quiescence.idle = false, 0
 	g.shard.stats.quiesced.Add(-1)
 	g.shard.clock(g)
+	dozed := g.endDoze()
 	if !g.lead.Leading {
 		return
 	}
@@ -280,7 +296,9 @@ func (g *Group) wake() {
 	// Another leader may have been elected while this one was quiesced. So until a majority answers
 	// the heartbeats below, this leader serves reads only if it has a lease and the brokers of a
 	// majority answer, as while it was quiesced (renewLease).
-	g.leaseFrom(max(g.answeredSince(), g.quiescence.woke))
+	if !dozed {
+		g.leaseFrom(max(g.answeredSince(), g.quiescence.woke))
+	}
 	g.sendHeartbeats()
 }
 

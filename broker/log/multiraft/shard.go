@@ -42,6 +42,7 @@ type shard struct {
 	late         map[int32]lateAnswers
 	waking       []*Group // quiesced groups to be woken, some at each tick
 	wakesPerTick int
+	dozers       dozers
 
 	promises []*flushWaiter // callers that wait until a group's writes are durable
 	halting  []*Group       // will be stopped once their writes are durable
@@ -52,7 +53,8 @@ type shard struct {
 
 // journalState is what all shards of one journal and the journalWriter share.
 type journalState struct {
-	full atomic.Bool // the journal refuses entries
+	full       atomic.Bool // the journal refuses entries
+	overloaded atomic.Bool // idle leaders doze (doze.go)
 	// pinning is the answer for Host.Pinning. askPinning requests a new one.
 	pinning    atomic.Pointer[[]record.PartitionID]
 	askPinning atomic.Bool
@@ -210,6 +212,7 @@ func (g *Group) small(entries []raftpb.Entry) []raftpb.Entry {
 // tick advances the clocks of the groups that need one.
 func (s *shard) tick() {
 	s.wakeSome()
+	s.rouseSome()
 	all := s.ticking
 	keep := all[:0]
 	// A group may stop or quiesce during its tick. Then it leaves the list.
@@ -232,7 +235,7 @@ func (s *shard) tick() {
 
 // tellTicking updates the number of groups that need ticks. The host sends no ticks while it is 0.
 func (s *shard) tellTicking() {
-	n := int64(len(s.ticking) + len(s.waking))
+	n := int64(len(s.ticking) + len(s.waking) + s.dozers.count)
 	s.stats.ticking.Add(n - s.toldTicking)
 	s.toldTicking = n
 }

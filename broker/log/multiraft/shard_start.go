@@ -40,6 +40,11 @@ func (s *shard) start(gc GroupConfig, known *journal.Group) error {
 		s.emit(g, w, nil)
 	}
 	s.clock(g)
+	// After a restart of all brokers, the preferred replica should time out first. The others slow
+	// their clocks until they hear a leader. So few votes are split, and few leaders move afterwards.
+	if known != nil && gc.halted == nil && g.order != nil && !g.essential && g.rank() > 0 {
+		g.clock.skip = 2
+	}
 	// The journal may know the group already. Founding voters campaign early only if it does not.
 	if err := g.firstCampaign(known == nil && gc.Origin == Founding); err != nil {
 		g.stop(err)

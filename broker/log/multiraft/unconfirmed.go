@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/record"
 )
 
@@ -84,6 +85,9 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 	if l.tellRefused() {
 		_ = h.loop(id).inbox.put(item{call: func(s *shard) { s.run(id, (*Group).refused) }}, 0)
 	}
+	if l.dozing.Load() {
+		h.disturb(id, fair.Client{User: "all readers"}, awakeSteps, (*Group).stayAwake)
+	}
 	return true
 }
 
@@ -143,9 +147,7 @@ func (s *shard) resumeAfterStall() {
 		case g.essential:
 			g.doubt()
 		case g.lease.quiesced.Load() != nil:
-			// wake begins a lease in advance. renewLease replaces it with what the members have promised.
-			g.wake()
-			g.renewLease()
+			g.rouse()
 		}
 	}
 }

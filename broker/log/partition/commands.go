@@ -58,7 +58,7 @@ func (p *Partition) await(ctx context.Context, begin func(done func(error))) err
 		if ctx.Err() != nil {
 			return fmt.Errorf("wait for the group of %s: %w", p.Name(), context.Cause(ctx))
 		}
-		p.takeSteps(fair.ClientOf(ctx), 0)
+		p.awaitProposal(fair.ClientOf(ctx), 0)
 	}
 	outcome := make(chan error, 2) // room for both answers, so that neither blocks
 	done := make(chan struct{})

@@ -79,16 +79,16 @@ func (b *Budget) open(r logio.AppendRequest, compresses bool, read contentReader
 	case len(r.Batch) > record.HeaderBytes+record.PromptBytes && b.refusesLarge(r):
 		err = errLargeBody
 	case r.Batch.Codec() == record.None && !compresses: // needs no buffer
-		err = readSmall(new(record.Reader), r.Batch, read)
+		fair.Compute(r.Client, func() { err = readSmall(new(record.Reader), r.Batch, read) })
 	case r.Internal: // the broker's own batches may come from a loop that must not wait
 		small()
 	case r.Batch.Codec() == record.None && len(r.Batch) > record.HeaderBytes+record.PromptBytes:
 		err = record.ErrLarge
 	default:
-		o.small.Do(context.Background(), r.Client, small)
+		o.small.Compute(context.Background(), r.Client, small)
 	}
 	if errors.Is(err, record.ErrLarge) {
-		o.large.Do(context.Background(), r.Client, func() { err = b.readLarge(r, read) })
+		o.large.Compute(context.Background(), r.Client, func() { err = b.readLarge(r, read) })
 	}
 	return err
 }

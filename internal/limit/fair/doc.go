@@ -22,6 +22,8 @@
 // A Limit never takes anything back. Whoever waits calls Config.Pressed, whose owner can close the
 // connections that hold their part without using it.
 //
+// Processors and Throttle share what has no known capacity: processor time, and the loops of Raft.
+//
 // Limit.mu is a leaf: nothing is called and nothing is waited for while it is locked. The only
 // goroutine is the probe of Processors, which ends as soon as it has run.
 package fair

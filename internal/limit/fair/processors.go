@@ -77,16 +77,17 @@ func NewProcessors(connections *Limit) *Processors {
 }
 
 // Admit precedes each step of a client's work. It returns at once unless the processors are
-// congested, and at the latest when ctx ends. The caller holds nothing afterwards, so its work may
-// wait for anything.
+// congested or the client has computed too much (compute.go), and at the latest when ctx ends. The
+// caller holds nothing afterwards, so its work may wait for anything.
 func (p *Processors) Admit(ctx context.Context, c Client) {
-	if !p.congested() {
+	if !p.congested() && computeTime.pause(c) == 0 {
 		return
 	}
 	// The turn lasts until the runnable goroutines have run once. So in each such round, a client
 	// begins one step for each processor, and its other goroutines sleep. An idle processor ends the
 	// turn at once, and no CPU time stays unused.
 	p.turns.Do(ctx, c, func() {
+		computeTime.await(ctx, c)
 		// Steps that compute for many rounds would still pile up, until a round is as long as a step.
 		for range roundsMax {
 			began, limits := time.Now(), currentThresholds()
@@ -111,7 +112,7 @@ type LongStep struct {
 }
 
 // Next precedes each item. It calls admit if the step has run for long enough.
-func (s *LongStep) Next(admit func()) {
+func (s *LongStep) Next(c Client, admit func()) {
 	if s.items++; s.items%itemsPerCheck != 1 {
 		return
 	}
@@ -119,6 +120,7 @@ func (s *LongStep) Next(admit func()) {
 		if time.Since(s.since) < sliceMax {
 			return
 		}
+		computeTime.count(c, sliceMax) // the rest may have been a wait
 		admit()
 	}
 	s.since = time.Now()
@@ -148,9 +150,12 @@ func (p *Processors) congested() bool {
 
 // endProbe records the probe's wait. While long steps fill the processors, no caller may see it.
 func (p *Processors) endProbe(began int64) {
-	now := p.now()
-	if time.Duration(now-began) >= currentThresholds().congestedAfter {
+	now, congestedAfter := p.now(), currentThresholds().congestedAfter
+	if time.Duration(now-began) >= congestedAfter {
 		p.congestedUntil.Store(now + int64(congestionLasts))
+	}
+	if time.Duration(now-began) >= min(slowRound, congestedAfter) {
+		computeTime.throttle.Congested(p.start.Add(time.Duration(began)), p.start.Add(time.Duration(now)))
 	}
 	p.probeEnded.Store(now)
 }

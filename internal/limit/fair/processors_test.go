@@ -110,7 +110,7 @@ func TestOnlyLongStepsAskAgain(t *testing.T) {
 			var step LongStep
 			asked := 0
 			for range 100 * itemsPerCheck {
-				step.Next(func() { asked++ })
+				step.Next(Client{}, func() { asked++ })
 				time.Sleep(each)
 			}
 			if asked != want {
@@ -126,7 +126,7 @@ func TestSlowItemsAskEarly(t *testing.T) {
 		var step LongStep
 		asked := false
 		for range 5 {
-			step.Next(func() { asked = true })
+			step.Next(Client{}, func() { asked = true })
 			time.Sleep(sliceMax)
 		}
 		if !asked {
