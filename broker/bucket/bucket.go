@@ -15,6 +15,7 @@ import (
 	"tidewater/broker/log/partition"
 	"tidewater/broker/peer/rpc"
 	"tidewater/internal/disk"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/limit/memory"
 	"tidewater/internal/limit/pace"
 	"tidewater/internal/limit/parallel"
@@ -214,10 +215,17 @@ func (b *Bucket) newArchive(a tieredPartition) *archive.Partition {
 	// Tiering may be switched off and on within one leader epoch. The second archive uploads the same
 	// offsets again, and must not use the keys that wait for their deletion.
 	b.archivesMade++
+	owner := func() string {
+		if t := b.cfg.Controller().View().Topic(a.p.ID().Topic); t != nil {
+			return t.Creator
+		}
+		return ""
+	}
 	return archive.NewPartition(archive.Config{
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
 		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return a.p.Expired() },
 		HeldBytesMax: b.heldBytesMax.Load, Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
+		Owner: owner, BeforeOpen: func() { a.p.TakeSteps(fair.Client{User: owner()}, openSteps) },
 	})
 }
 

@@ -30,6 +30,9 @@ const (
 	// openRequests is how many partitions of a new leader read their manifests at a time, and
 	// retiredRequests how many objects one partition deletes at a time.
 	openRequests, retiredRequests = 64, 8
+	// For the throttle of Raft, such a read counts as openSteps of the topic's creator. So many reads
+	// would otherwise leave Raft's loops too little processor time to end the elections.
+	openSteps = 16
 )
 
 // CleanupEvery is the pause between two cleanups of what is deleted after a grace period.

@@ -46,6 +46,8 @@ func (r *RootWatch) RunOnce(ctx context.Context) error {
 type Set struct {
 	mu   sync.Mutex
 	list []HostedPartition // sorted by partition id
+	// shared: List has returned list, so a change needs a copy. A start adds thousands of partitions.
+	shared bool
 	// first begins the next RunWith: the first partition that the Limiter let upload nothing.
 	first record.PartitionID
 }
@@ -55,13 +57,17 @@ func (s *Set) Add(p HostedPartition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i, found := slices.BinarySearchFunc(s.list, p.Archive.Dir().ID, compareHosted)
-	list := slices.Clone(s.list)
-	if found {
-		list[i] = p
+	if s.unshare(); found {
+		s.list[i] = p
 	} else {
-		list = slices.Insert(list, i, p)
+		s.list = slices.Insert(s.list, i, p)
 	}
-	s.list = list
+}
+
+func (s *Set) unshare() {
+	if s.shared {
+		s.list, s.shared = slices.Clone(s.list), false
+	}
 }
 
 // Remove takes a partition out.
@@ -69,7 +75,8 @@ func (s *Set) Remove(id record.PartitionID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i, found := slices.BinarySearchFunc(s.list, id, compareHosted); found {
-		s.list = slices.Delete(slices.Clone(s.list), i, i+1)
+		s.unshare()
+		s.list = slices.Delete(s.list, i, i+1)
 	}
 }
 
@@ -82,6 +89,7 @@ func compareHosted(p HostedPartition, id record.PartitionID) int {
 func (s *Set) List() []HostedPartition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.shared = true
 	return s.list
 }
 

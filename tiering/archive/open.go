@@ -1,8 +1,11 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
@@ -14,11 +17,19 @@ import (
 // leaves other errors to the partition's next run.
 func (s *Set) OpenNew(ctx context.Context, atOnce parallel.Func) error {
 	var unopened []*Partition
+	var until time.Time
 	for _, h := range s.List() {
 		h.Archive.ifUnopened(func(SourceState) { unopened = append(unopened, h.Archive) })
 	}
+	if len(unopened) > 0 && unopened[0].cfg.Now != nil {
+		until = unopened[0].cfg.Now().Add(openingMax)
+	}
+	sortFairly(unopened)
 	return atOnce.Run(ctx, len(unopened), func(ctx context.Context, i int) (err error) {
 		p := unopened[i]
+		if p.cfg.Now != nil && p.cfg.Now().After(until) {
+			return nil
+		}
 		p.ifUnopened(func(marks SourceState) {
 			if err = p.lead(ctx, marks); !errors.Is(err, objstore.ErrUnavailable) && ctx.Err() == nil {
 				p.openFrom, err = marks.Epoch+1, nil
@@ -26,6 +37,25 @@ func (s *Set) OpenNew(ctx context.Context, atOnce parallel.Func) error {
 		})
 		return err
 	})
+}
+
+// After openingMax, OpenNew leaves the rest to its next call. That call also finds newer leaders.
+const openingMax = 2 * time.Second
+
+// sortFairly lets the owners of the partitions take turns. Each begins with its low partition
+// numbers, so that a wide topic does not delay narrow ones.
+func sortFairly(list []*Partition) {
+	slices.SortStableFunc(list, func(a, b *Partition) int { return cmp.Compare(a.Dir().ID.Partition, b.Dir().ID.Partition) })
+	turn, turns := map[*Partition]int{}, map[string]int{}
+	for _, p := range list {
+		owner := ""
+		if p.cfg.Owner != nil {
+			owner = p.cfg.Owner()
+		}
+		turn[p] = turns[owner]
+		turns[owner]++
+	}
+	slices.SortStableFunc(list, func(a, b *Partition) int { return cmp.Compare(turn[a], turn[b]) })
 }
 
 // ifUnopened calls do in place of a run, if no run is under way and the present term has no writer.
