@@ -22,6 +22,7 @@ import (
 	"tidewater/broker/replicas/datadir"
 	"tidewater/console"
 	"tidewater/console/report"
+	"tidewater/internal/limit/fair"
 	"tidewater/internal/loop"
 	"tidewater/internal/objstore"
 	"tidewater/internal/objstore/storemeter"
@@ -98,6 +99,7 @@ func (b *Broker) openBucket(ctx context.Context) error {
 			v := b.controller.View()
 			return archive.ClusterState{Blob: exporter.Export(v), NextProducerID: v.NextProducerID()}, nil
 		},
+		TrySteps:     func(c fair.Client, steps float64) bool { return b.dataDirs.TrySteps(c, steps) },
 		DiskForecast: func(frees bool) string { return b.partitions.Forecast(frees) },
 		Memory:       b.memory, Pacer: &b.pacer, Scheduler: b.jobs, Tracer: b.cfg.Tracer, Now: time.Now, Random: rand.Uint64, Log: b.log,
 	}

@@ -93,6 +93,8 @@ type Config struct {
 
 	// Pacer makes the uploads of segments yield to requests.
 	Pacer *pace.Pacer
+	// TrySteps is replicas.Dirs.TrySteps. It may be nil.
+	TrySteps func(c fair.Client, steps float64) bool
 	// Scheduler runs the scrub and the merges of segments. Uploads have workers of their own.
 	Scheduler *scheduler.Scheduler
 
@@ -225,7 +227,9 @@ func (b *Bucket) newArchive(a tieredPartition) *archive.Partition {
 		Store: b.segments, Dir: b.dir(a.topic, a.p.ID()), Source: Source{a.p}, Name: fmt.Sprintf("%s.a%d", b.Live()[0], b.archivesMade), Limiter: &b.limiter,
 		Grace: b.cfg.DeleteGrace, Window: b.cfg.window(), Least: b.cfg.clusterPeriods, Expired: func() record.Offset { return a.p.Expired() },
 		HeldBytesMax: b.heldBytesMax.Load, Now: b.cfg.Now, Deletes: parallel.AtMost(retiredRequests),
-		Owner: owner, BeforeOpen: func() { a.p.TakeSteps(fair.Client{User: owner()}, openSteps) },
+		Owner: owner, MayOpen: func() bool {
+			return b.cfg.TrySteps == nil || b.cfg.TrySteps(fair.Client{User: "the uploads of " + owner()}, openSteps)
+		},
 	})
 }
 

@@ -30,8 +30,8 @@ const (
 	// openRequests is how many partitions of a new leader read their manifests at a time, and
 	// retiredRequests how many objects one partition deletes at a time.
 	openRequests, retiredRequests = 64, 8
-	// For the throttle of Raft, such a read counts as openSteps of the topic's creator. So many reads
-	// would otherwise leave Raft's loops too little processor time to end the elections.
+	// For the throttle of Raft, such a read counts as openSteps, with a rate for each creator of
+	// topics. So many reads would otherwise leave Raft's loops too little time for their elections.
 	openSteps = 16
 )
 

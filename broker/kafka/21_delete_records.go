@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"tidewater/internal/logio"
 	"tidewater/internal/record"
 	"tidewater/security/auth"
 )
@@ -23,7 +24,7 @@ import (
 // Versions: v2 flexible.
 func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRecordsRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.DeleteRecordsResponse)
-	ctx, cancel := context.WithTimeout(r.from.withClient(ctx), boundedTimeout(m.TimeoutMillis))
+	ctx, cancel := context.WithTimeout(r.reading(r.from.withClient(ctx)), boundedTimeout(m.TimeoutMillis))
 	defer cancel()
 	begun := false
 	for _, t := range m.Topics {
@@ -34,7 +35,7 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 		topic, err := s.resolveFor(r, auth.Delete, []byte(t.Topic), record.TopicID{}, false)
 		for i, p := range t.Partitions {
 			if refusals[i] = err; err == nil {
-				trims[i], refusals[i] = s.planTrim(topic, p)
+				trims[i], refusals[i] = s.planTrim(ctx, topic, p)
 			}
 		}
 		for i, p := range t.Partitions {
@@ -61,7 +62,7 @@ func (s *Server) deleteRecords(ctx context.Context, r *request, m *kmsg.DeleteRe
 // trimFunc deletes records of one partition, and returns its log start.
 type trimFunc func(context.Context) (record.Offset, error)
 
-func (s *Server) planTrim(t topicRef, p kmsg.DeleteRecordsRequestTopicPartition) (trimFunc, error) {
+func (s *Server) planTrim(ctx context.Context, t topicRef, p kmsg.DeleteRecordsRequestTopicPartition) (trimFunc, error) {
 	if t.internal {
 		return nil, refuse(kerr.PolicyViolation, "clients cannot delete records of internal topics")
 	}
@@ -79,7 +80,7 @@ func (s *Server) planTrim(t topicRef, p kmsg.DeleteRecordsRequestTopicPartition)
 	if s.cfg.GuardTrim == nil {
 		return func(ctx context.Context) (record.Offset, error) { return log.Trim(ctx, before) }, nil
 	}
-	o, err := log.Offsets()
+	o, err := logio.AwaitOffsets(ctx, log)
 	if before == -1 {
 		before = o.HighWatermark
 	}

@@ -22,7 +22,7 @@ import (
 //   - v2 the client's current leader epoch; v3 replica id; v4 flexible
 func (s *Server) offsetForLeaderEpoch(ctx context.Context, r *request, m *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
 	resp := m.ResponseKind().(*kmsg.OffsetForLeaderEpochResponse)
-	ctx = r.reading(ctx)
+	ctx = r.reading(r.from.withClient(ctx))
 	for _, t := range m.Topics {
 		rt := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		rt.Topic = t.Topic

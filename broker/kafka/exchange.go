@@ -183,7 +183,11 @@ func (c *conn) decode(ctx context.Context, h header, body []byte) (msg kmsg.Requ
 	}
 	msg = kmsg.RequestForKey(h.key)
 	msg.SetVersion(h.version)
-	fair.Compute(c.counted.Load().client, func() { err = guard.Call(func() error { return msg.ReadFrom(body) }) })
+	var client fair.Client // none before the login, or a user's own new connections would be a second one
+	if c.known() {
+		client = c.counted.Load().client
+	}
+	fair.Compute(client, func() { err = guard.Call(func() error { return msg.ReadFrom(body) }) })
 	if err != nil {
 		held.release()
 		return nil, held, fmt.Errorf("%w: body of %s v%d: %v", errMalformed, apiName(h.key), h.version, err)

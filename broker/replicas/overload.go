@@ -25,6 +25,11 @@ func (ds *Dirs) Admit(c fair.Client, node int32) {
 	}
 }
 
+// TrySteps is multiraft.Host.TrySteps for work that slows the loops of all directories.
+func (ds *Dirs) TrySteps(c fair.Client, steps float64) bool {
+	return !slices.ContainsFunc(ds.all, func(d *Dir) bool { return !d.Host.TrySteps(c, steps) })
+}
+
 // admit is Dirs.Admit for a partition in d. A follower counts only if each majority needs it.
 // Otherwise one slow broker would slow the producers of the whole cluster.
 func (ps *Set) admit(c fair.Client, d *Dir, id record.PartitionID) {

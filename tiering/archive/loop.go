@@ -143,6 +143,9 @@ func (s *Set) RunWith(ctx context.Context, workers int) error {
 	for range min(workers, len(list)) {
 		wg.Go(func() {
 			for t := range work {
+				if at(t.i).Archive.postponed() {
+					continue
+				}
 				starved, err := runPartition(ctx, at(t.i), runsPerPassMax)
 				taken[t.i].Store(starved || err != nil)
 				mu.Lock()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"tidewater/internal/limit/parallel"
 	"tidewater/internal/objstore"
@@ -17,20 +16,16 @@ import (
 // leaves other errors to the partition's next run.
 func (s *Set) OpenNew(ctx context.Context, atOnce parallel.Func) error {
 	var unopened []*Partition
-	var until time.Time
 	for _, h := range s.List() {
 		h.Archive.ifUnopened(func(SourceState) { unopened = append(unopened, h.Archive) })
-	}
-	if len(unopened) > 0 && unopened[0].cfg.Now != nil {
-		until = unopened[0].cfg.Now().Add(openingMax)
 	}
 	sortFairly(unopened)
 	return atOnce.Run(ctx, len(unopened), func(ctx context.Context, i int) (err error) {
 		p := unopened[i]
-		if p.cfg.Now != nil && p.cfg.Now().After(until) {
-			return nil
-		}
 		p.ifUnopened(func(marks SourceState) {
+			if !p.mayOpen() {
+				return
+			}
 			if err = p.lead(ctx, marks); !errors.Is(err, objstore.ErrUnavailable) && ctx.Err() == nil {
 				p.openFrom, err = marks.Epoch+1, nil
 			}
@@ -39,8 +34,15 @@ func (s *Set) OpenNew(ctx context.Context, atOnce parallel.Func) error {
 	})
 }
 
-// After openingMax, OpenNew leaves the rest to its next call. That call also finds newer leaders.
-const openingMax = 2 * time.Second
+func (p *Partition) mayOpen() bool { return p.cfg.MayOpen == nil || p.cfg.MayOpen() }
+
+// postponed reports whether a run would have to open the manifests, and may not do that yet.
+func (p *Partition) postponed() (refused bool) {
+	if _, _, known := p.Manifest(); !known && p.cfg.MayOpen != nil {
+		p.ifUnopened(func(SourceState) { refused = !p.mayOpen() })
+	}
+	return refused
+}
 
 // sortFairly lets the owners of the partitions take turns. Each begins with its low partition
 // numbers, so that a wide topic does not delay narrow ones.

@@ -76,11 +76,11 @@ type Config struct {
 	Now func() time.Time
 	// Deletes makes the requests that delete retired objects. Nil: one after the other.
 	Deletes parallel.Func
-	// Owner returns the user whose turn the partition takes in OpenNew. BeforeOpen may delay the first
-	// read of the manifests in a term. Both may be nil.
-	Owner      func() string
-	BeforeOpen func()
-	Faults     Faults
+	// Owner returns the user whose turn the partition takes in OpenNew. If MayOpen returns false, a Set
+	// leaves the first read of the manifests in a term to a later call. Both may be nil.
+	Owner   func() string
+	MayOpen func() bool
+	Faults  Faults
 }
 
 const (
@@ -298,9 +298,6 @@ func (p *Partition) lead(ctx context.Context, marks SourceState) error {
 	// The term is new. Until its writer is open, Manifest must not return the state of the old one.
 	p.w, p.deleted, p.whole = nil, nil, false
 	p.publish()
-	if p.cfg.BeforeOpen != nil {
-		p.cfg.BeforeOpen()
-	}
 	// Names of objects contain the writer's name. It has to differ even if this term is opened twice.
 	p.lives++
 	w, err := manifest.OpenWriter(ctx, manifest.WriterConfig{

@@ -56,6 +56,28 @@ func TestNewLeaderOpensAllManifestsAtOnce(t *testing.T) {
 	}
 }
 
+// A partition that may not open its manifests yet keeps no worker from the others.
+func TestPostponedPartitionDelaysNoOther(t *testing.T) {
+	w := newWorld(t)
+	var set archive.Set
+	allowed := []bool{false, true}
+	for i := range int32(2) {
+		set.Add(archive.HostedPartition{Source: w.log, Archive: w.partition(w.log, func(c *archive.Config) {
+			c.Dir.ID.Partition, c.MayOpen = i, func() bool { return allowed[i] }
+		})})
+	}
+	for range 2 {
+		w.must(set.OpenNew(t.Context(), nil))
+		w.must(set.RunWith(t.Context(), 1))
+		for i, p := range set.List() {
+			if _, _, known := p.Archive.Manifest(); known != allowed[i] {
+				t.Errorf("partition %d: allowed is %t, but known is %t", i, allowed[i], known)
+			}
+		}
+		allowed[0] = true
+	}
+}
+
 func TestRetiredObjectsCostNoRequestsWhileTheyWait(t *testing.T) {
 	w := newWorld(t)
 	trips := w.countRoundTrips()

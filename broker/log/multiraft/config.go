@@ -122,7 +122,7 @@ type Config struct {
 	// this size.
 	EntryBytesMax int
 	// InstallsMax limits the replicas that install a snapshot at the same time (0: InstallsMaxDefault).
-	// It is divided among the shards.
+	// It is divided among Shards. The further loop of a Host gets as many as each of these.
 	InstallsMax int
 	// Log receives Raft's warnings; nil is slog.Default.
 	Log *slog.Logger

@@ -45,8 +45,9 @@ const (
 // dozers is a shard's state for its dozing leaders.
 type dozers struct {
 	count  int
-	next   int // the position in shard.order at which rouseSome continues
-	credit int // each group adds 1 at a tick, and each position takes dozeTicks
+	next   int   // the position in shard.order at which rouseSome continues
+	at     int64 // the time of its last call
+	credit int64 // each group adds the time that passes, and each position takes dozeTicks
 }
 
 // mayDoze is false for groups that all users depend on. They are few, so they can stay awake. It is
@@ -63,8 +64,8 @@ func (g *Group) doze() {
 	if g.handle(); g.stopped != nil || g.quiescence.quiesced || !g.askQuiesce() {
 		return
 	}
-	// A woken leader may have a lease in advance, which needs the brokers. Replace it first, so that
-	// readers always find at least one of the two limits.
+	// A woken leader may have a lease in advance, which needs the brokers. Replace it before the
+	// brokers are cleared: readers check the lease last (Host.unconfirmed).
 	g.renewLease()
 	g.lease.quiesced.Store(nil)
 	g.lease.dozing.Store(true)
@@ -116,10 +117,13 @@ func (g *Group) rouseIfDozing() {
 // rouseSome rouses the dozing leaders whose turn is at this tick.
 func (s *shard) rouseSome() {
 	d := &s.dozers
-	if d.count == 0 {
+	// The time counts, and not the ticks: a slow loop gets only a few of them in each pass.
+	now, round := s.state.now(), dozeTicks*int64(s.cfg.TickEvery)
+	passed := min(now-d.at, round)
+	if d.at = now; d.count == 0 {
 		return
 	}
-	for d.credit += len(s.order); d.credit >= dozeTicks && len(s.order) > 0; d.credit -= dozeTicks {
+	for d.credit += passed * int64(len(s.order)); d.credit >= round && len(s.order) > 0; d.credit -= round {
 		d.next = (d.next + 1) % len(s.order)
 		s.order[d.next].rouseIfDozing()
 	}
@@ -143,10 +147,9 @@ func (h *Host) noteOverload() {
 	}
 }
 
-// disturb queues a task for a dozing leader, and counts so many steps for a client. It returns
-// false if the client is above its rate. Its readers then wait for rouseSome, so they cannot keep
-// all groups awake.
-func (h *Host) disturb(id record.PartitionID, c fair.Client, steps float64, task func(*Group)) bool {
+// TrySteps counts so many steps for a client and returns true, unless the client is above its rate
+// on a congested broker. It does not wait.
+func (h *Host) TrySteps(c fair.Client, steps float64) bool {
 	now := h.opened.Add(time.Duration(h.now()))
 	for t := range h.throttles {
 		if t.On() && t.Take(now, c.Owner(), 0) > 0 {
@@ -156,7 +159,13 @@ func (h *Host) disturb(id record.PartitionID, c fair.Client, steps float64, task
 	for t := range h.throttles {
 		t.Take(now, c.Owner(), steps)
 	}
-	return h.DoWithin(id, 0, task) == nil
+	return true
+}
+
+// disturb queues a task for a dozing leader, unless the client is above its rate. Its readers then
+// wait for rouseSome, so they cannot keep all groups awake.
+func (h *Host) disturb(id record.PartitionID, c fair.Client, steps float64, task func(*Group)) bool {
+	return h.TrySteps(c, steps) && h.DoWithin(id, 0, task) == nil
 }
 
 // SetOverloaded replaces the measurement of a Host. Idle leaders doze while it is set.

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidewater/internal/disk"
 	"tidewater/internal/limit/fair"
 )
 
@@ -129,15 +130,21 @@ func dozingHost(t *testing.T) *Host {
 	return leader
 }
 
+func dozesAfterATick(h *Host) bool {
+	time.Sleep(TickEveryDefault)
+	return h.leaseOf(groupID(0)).dozing.Load()
+}
+
 // Others have used up the rate for refused readers. A waiting one still needs only a round trip.
 func TestWaitingReaderRousesADozingLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := dozingHost(t)
-		leader.disturb(groupID(0), fair.Client{User: "all readers"}, rateMax, func(*Group) {})
+		leader.TrySteps(fair.Client{User: "all readers"}, rateMax)
 		if !leader.AwaitMajority(t.Context(), groupID(0), time.Now(), 250*time.Millisecond) {
 			t.Error("the reader is not served after a round trip")
 		}
-		if !leader.leaseOf(groupID(0)).dozing.Load() {
+		time.Sleep(time.Second)
+		if leader.Unconfirmed(groupID(0)); !dozesAfterATick(leader) {
 			t.Error("a reader above its rate has woken the leader")
 		}
 	})
@@ -153,4 +160,22 @@ func TestRefusedReaderFindsALeaseAtItsNextAttempt(t *testing.T) {
 			t.Error("the leader refuses the next attempt, too")
 		}
 	})
+}
+
+// A quiesced leader begins to doze between a reader's checks of its lease and of its brokers.
+func TestReaderSeesALeaseThatEndsDuringItsCheck(t *testing.T) {
+	l := new(lease)
+	l.until.Store(forever)
+	l.quiesced.Store(&[]int32{2, 3})
+	h := openHost(t, disk.NewMem(0), func(c *Config) {
+		c.Transport = struct{ noTransport }{}
+		c.Answers = func(int32, time.Duration) bool {
+			l.until.Store(0)
+			l.quiesced.Store(nil)
+			return true
+		}
+	})
+	if h.live.Store(groupID(0), l); !h.Unconfirmed(groupID(0)) {
+		t.Error("the reader is served without a lease")
+	}
 }

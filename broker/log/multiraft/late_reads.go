@@ -37,7 +37,7 @@ func (h *Host) AwaitMajority(ctx context.Context, id record.PartitionID, arrived
 			break
 		}
 		// A new lease confirms the leader, too. A quiesced one sends no heartbeats, and gets only that.
-		if answered > max(int64(arrived.Sub(h.opened)), unanswered) || !h.Unconfirmed(id) {
+		if answered > max(int64(arrived.Sub(h.opened)), unanswered) || !h.unconfirmed(id) {
 			return true
 		}
 		roused = roused || l.dozing.Load() && h.disturb(id, fair.ClientOf(ctx), rouseSteps, (*Group).rouseIfDozing)

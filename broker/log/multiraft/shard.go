@@ -98,7 +98,7 @@ type afterFlush struct {
 	promise   *flushWaiter
 }
 
-// newShard returns one of cfg.Shards shards. cfg must be valid.
+// newShard returns a shard. cfg must be valid.
 func newShard(cfg *Config, state *journalState, stats *counters) *shard {
 	return &shard{
 		cfg: cfg, state: state, stats: stats,

@@ -145,8 +145,12 @@ func (g *Group) has(s *raftpb.Snapshot) bool {
 	return at.Index <= g.hard.Commit || at.Index <= g.log.last() && g.log.holds(at.Index, at.Term)
 }
 
-// queueInstall starts an install when it is its turn.
+// queueInstall starts an install when it is its turn. An essential group waits for no other.
 func (s *shard) queueInstall(g *Group) {
+	if g.essential {
+		s.beginInstall(g, g.install)
+		return
+	}
 	at := len(s.installs)
 	if g.copiesFirst {
 		at = 0

@@ -66,6 +66,17 @@ func (h *Host) stalledAfter() int64 { return stalledTicks * int64(h.cfg.TickEver
 // after the whole process was suspended.
 // A broker or a replica without others is never unconfirmed.
 func (h *Host) Unconfirmed(id record.PartitionID) bool {
+	if !h.unconfirmed(id) {
+		return false
+	}
+	if l := h.leaseOf(id); l != nil && l.dozing.Load() {
+		h.disturb(id, fair.Client{User: "all readers"}, awakeSteps, (*Group).stayAwake)
+	}
+	return true
+}
+
+// unconfirmed is Unconfirmed for a reader that waits, and so needs no further attempt.
+func (h *Host) unconfirmed(id record.PartitionID) bool {
 	if _, alone := h.cfg.Transport.(noTransport); alone {
 		return false
 	}
@@ -80,13 +91,12 @@ func (h *Host) Unconfirmed(id record.PartitionID) bool {
 		return stalled
 	}
 	if l.holds(now) && l.answersWhileQuiesced(&h.cfg) {
-		return stalled && l.quiesced.Load() != nil
+		// The leader may have begun to doze since the first check. It shortens its lease before it
+		// clears the brokers, so the lease must be read once more after them.
+		return stalled && l.quiesced.Load() != nil || !l.holds(now)
 	}
 	if l.tellRefused() {
 		_ = h.loop(id).inbox.put(item{call: func(s *shard) { s.run(id, (*Group).refused) }}, 0)
-	}
-	if l.dozing.Load() {
-		h.disturb(id, fair.Client{User: "all readers"}, awakeSteps, (*Group).stayAwake)
 	}
 	return true
 }

@@ -30,7 +30,7 @@ import (
 // if r.Internal is set.
 func (p *Partition) Append(r logio.AppendRequest) {
 	if !r.Internal {
-		p.awaitProposal(r.Client, len(r.Batch))
+		p.takeSteps(r.Client, len(r.Batch))
 	}
 	p.lockForClient()
 	settings := p.settings

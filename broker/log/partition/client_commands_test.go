@@ -40,7 +40,7 @@ func TestLargeAndRareBatchesTakeMoreSteps(t *testing.T) {
 		{"a batch that a follower will refuse", time.Hour, 4 << 20, false, 1},
 	} {
 		now, steps, p.lead.Leading = now.Add(c.pause), 0, c.leads
-		if p.awaitProposal(fair.Client{User: "eve"}, c.bytes); steps != c.want {
+		if p.takeSteps(fair.Client{User: "eve"}, c.bytes); steps != c.want {
 			t.Errorf("%s takes %d steps, want %d", c.what, steps, c.want)
 		}
 	}

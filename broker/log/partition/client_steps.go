@@ -7,9 +7,9 @@ import (
 	"tidewater/internal/limit/fair"
 )
 
-// awaitProposal waits until a client may propose so many bytes. It returns at once unless
-// replication is overloaded.
-func (p *Partition) awaitProposal(c fair.Client, bytes int) {
+// takeSteps waits until a client may propose so many bytes. It returns at once unless replication
+// is overloaded.
+func (p *Partition) takeSteps(c fair.Client, bytes int) {
 	if p.cfg.Admit == nil {
 		return
 	}
@@ -18,15 +18,9 @@ func (p *Partition) awaitProposal(c fair.Client, bytes int) {
 	pause := time.Duration(now-p.clientStepMs) * time.Millisecond
 	p.clientStepMs = now
 	p.mu.Unlock()
-	p.TakeSteps(c, multiraft.ProposalSteps(bytes, pause))
-}
-
-// TakeSteps waits until a client may cause as much work on this leader as so many tiny proposals.
-// It returns at once unless replication is overloaded.
-func (p *Partition) TakeSteps(c fair.Client, steps int) {
 	// The steps are taken one by one. So a small batch does not wait for all steps of a large one, and
 	// a wait ends early if the overload ends, or if the broker stops and hands its partitions over.
-	for left := steps; left > 0 && p.cfg.Admit != nil; left-- {
+	for left := multiraft.ProposalSteps(bytes, pause); left > 0; left-- {
 		p.cfg.Admit(c)
 		p.lockForClient()
 		leads := p.lead.Leading && !p.closed

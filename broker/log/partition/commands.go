@@ -58,7 +58,7 @@ func (p *Partition) await(ctx context.Context, begin func(done func(error))) err
 		if ctx.Err() != nil {
 			return fmt.Errorf("wait for the group of %s: %w", p.Name(), context.Cause(ctx))
 		}
-		p.awaitProposal(fair.ClientOf(ctx), 0)
+		p.takeSteps(fair.ClientOf(ctx), 0)
 	}
 	outcome := make(chan error, 2) // room for both answers, so that neither blocks
 	done := make(chan struct{})
@@ -82,10 +82,10 @@ func (p *Partition) await(ctx context.Context, begin func(done func(error))) err
 // Trim moves the log start to before (-1: to the high watermark), and returns the log start when
 // that is committed. The log start never moves back.
 func (p *Partition) Trim(ctx context.Context, before record.Offset) (record.Offset, error) {
-	o, err := p.Offsets()
+	o, err := logio.AwaitOffsets(ctx, p)
 	if err == nil && before > o.HighWatermark {
 		if err = p.confirmAbove(ctx, before); err == nil {
-			o, err = p.Offsets()
+			o, err = logio.AwaitOffsets(ctx, p)
 		}
 	}
 	if err != nil {

@@ -31,7 +31,7 @@ type Partition struct {
 	storage  error // the last WriteSegments failed; appends are refused
 	wroteMs  int64 // when the last WriteSegments ended
 	tail     tail
-	// clientStepMs is when a client last began a proposal (awaitProposal).
+	// clientStepMs is when a client last began a proposal (takeSteps).
 	clientStepMs int64
 	// live is the state at the end of the log, uncommitted entries included. Its transactions end when
 	// their marker is below the high watermark.

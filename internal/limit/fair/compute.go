@@ -33,17 +33,18 @@ type computeLimit struct {
 	throttle Throttle
 
 	mu sync.Mutex // a leaf
-	// last is the client of the newest step, and changed the time at which it has followed another one.
-	last    Owner
-	changed time.Time
+	// last is the client of the newest computation, at lastAt. sharedAt is when one has last followed
+	// that of another client within CalmAfter.
+	last             Owner
+	lastAt, sharedAt time.Time
 }
 
 func newComputeLimit() *computeLimit {
 	return &computeLimit{throttle: Throttle{RateMin: computeShareMin, RateMax: computeShareMax, Burst: computeBurst, DebtMax: computePauseMax}}
 }
 
-// pause returns how long a client must wait before its next step. A client that is alone never
-// waits, because it would only leave the processors idle.
+// pause returns how long a client must wait before its next step. It never waits while no other
+// client computes, because it would only leave the processors idle.
 func (l *computeLimit) pause(c Client) time.Duration {
 	if !l.throttle.On() {
 		return 0
@@ -52,10 +53,7 @@ func (l *computeLimit) pause(c Client) time.Duration {
 	pause := l.throttle.Take(now, c.Owner(), 0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.last != c.Owner() {
-		l.last, l.changed = c.Owner(), now
-	}
-	if now.Sub(l.changed) > CalmAfter {
+	if now.Sub(l.sharedAt) > CalmAfter {
 		return 0
 	}
 	return pause
@@ -68,9 +66,18 @@ func (l *computeLimit) await(ctx context.Context, c Client) {
 }
 
 func (l *computeLimit) count(c Client, took time.Duration) {
-	if l.throttle.On() {
-		l.throttle.Take(time.Now(), c.Owner(), took.Seconds()/float64(runtime.GOMAXPROCS(0)))
+	// Batches without a client are the broker's own. They count as no further client.
+	if !l.throttle.On() || c.Owner() == (Owner{}) {
+		return
 	}
+	now := time.Now()
+	l.throttle.Take(now, c.Owner(), took.Seconds()/float64(runtime.GOMAXPROCS(0)))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.last != c.Owner() && now.Sub(l.lastAt) <= CalmAfter {
+		l.sharedAt = now
+	}
+	l.last, l.lastAt = c.Owner(), now
 }
 
 // Compute runs fn, and counts its time for the client. fn must wait for nothing. While the

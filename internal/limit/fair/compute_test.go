@@ -11,7 +11,10 @@ import (
 // slowProcessors lets the rounds be slow for a second, which brings the limit to its lowest value.
 func slowProcessors(t *testing.T) *Processors {
 	// The limit belongs to the process, and ends long after the last slow round.
-	end := func() { computeTime.throttle.Take(time.Now().AddDate(100, 0, 0), Owner{}, 0) }
+	end := func() {
+		computeTime.throttle.Take(time.Now().AddDate(100, 0, 0), Owner{}, 0)
+		computeTime.lastAt, computeTime.sharedAt = time.Time{}, time.Time{}
+	}
 	end()
 	t.Cleanup(end)
 	p := NewProcessors(New(Config{Max: 1}))
@@ -40,12 +43,13 @@ func TestSlowRoundsPauseOnlyAUserWhoComputesMuchNextToOthers(t *testing.T) {
 				p.Admit(t.Context(), who)
 				return time.Since(began)
 			}
-			waits(bob)
-			waits(eve)
+			Compute(bob, func() {})
 			for i := 0; c.alone && i <= int(CalmAfter/halveEvery); i++ {
 				time.Sleep(halveEvery)
 				p.endProbe(p.now() - int64(slowRound))
 			}
+			waits(bob) // like a health check, which computes nothing
+			Compute(Client{}, func() {})
 			computeTime.count(eve, c.computes*time.Duration(runtime.GOMAXPROCS(0)))
 			if got := waits(eve); got != c.want {
 				t.Errorf("%s: the user pauses for %v, want %v", name, got, c.want)
@@ -68,7 +72,7 @@ func TestPausedComputationsKeepNoSharedTurn(t *testing.T) {
 			eve.Go(func() { turns.Compute(t.Context(), Client{User: "eve"}, func() { time.Sleep(time.Second) }) })
 		}
 		synctest.Wait()
-		computeTime.pause(Client{User: "bob"})
+		Compute(Client{User: "bob"}, func() {})
 		time.Sleep(2 * time.Second)
 		turns.Compute(t.Context(), Client{User: "bob"}, func() {})
 		if took := time.Since(began); took != 2*time.Second {
