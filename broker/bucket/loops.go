@@ -30,8 +30,8 @@ const (
 	// openRequests is how many partitions of a new leader read their manifests at a time, and
 	// retiredRequests how many objects one partition deletes at a time.
 	openRequests, retiredRequests = 64, 8
-	// For the throttle of Raft, such a read counts as openSteps, with a rate for each creator of
-	// topics. So many reads would otherwise leave Raft's loops too little time for their elections.
+	// The first read of a partition's manifests counts as openSteps in Raft's throttle. Each creator
+	// of topics has its own rate. Without one, these reads would delay the elections after a restart.
 	openSteps = 16
 )
 

@@ -29,8 +29,8 @@ import (
 // agree as fast as without an overload, it quiesces after all.
 
 const (
-	// A broker is overloaded while its throttle is below overloadedRate. That takes four slow passes in
-	// a row.
+	// A broker is overloaded while its throttle is below overloadedRate. That takes about five slow
+	// passes in a row.
 	overloadedRate = rateMax / 16
 	// dozeAfterTicks replaces quiesceTicks in an overload.
 	dozeAfterTicks = heartbeatTicks + 2
@@ -103,7 +103,8 @@ func (g *Group) stayAwake() {
 }
 
 // agreesInTime reports whether a dozing leader counts a follower's answer to its request. An awake
-// leader counts it only until its next heartbeat.
+// leader counts it only until its next heartbeat. A later answer must not begin a lease, because
+// the follower may have elected another leader since.
 func (g *Group) agreesInTime() bool {
 	return g.lease.dozing.Load() && g.shard.state.now()-int64(g.quiescence.asked) <= heartbeatTicks/2*int64(g.shard.cfg.TickEvery)
 }

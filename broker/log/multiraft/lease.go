@@ -71,7 +71,7 @@ type lease struct {
 	// asked: a reader was refused while the leader was quiesced, and the leader was not told yet
 	// (refused).
 	asked atomic.Bool
-	// dozing: the leader has no clock, but until still is what its members have promised (doze.go).
+	// dozing: the leader has no clock, and its lease ends with the promises of its members (doze.go).
 	dozing atomic.Bool
 	// single is Group.single. No other replica can lead then, however long the loop stalls.
 	single atomic.Bool

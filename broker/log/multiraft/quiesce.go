@@ -26,7 +26,7 @@ import (
 // The leader must stop last. A follower whose clock still runs would miss the heartbeats and elect
 // another leader, while clients still read from the old one, which relies on its lease.
 //
-// In an overload, the answers come too late for that. The leader then dozes instead (doze.go).
+// In an overload, the followers agree too late. The leader then dozes instead (doze.go).
 //
 // A woken leader sends heartbeats at once, which wake its followers. A follower that another
 // replica woke also wakes its leader.
